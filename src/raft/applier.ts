@@ -1,5 +1,5 @@
-// Brings committed entries to the state machine, in order, and snapshots in their place. While a
-// snapshot is being restored, entries wait; the core bounds how many by maxApplyingBytes.
+// Applies committed entries and snapshots to the state machine, in order. Entries are queued while a snapshot
+// is being restored. The core limits that queue with maxApplyingBytes.
 import { setImmediate } from "node:timers/promises";
 import {
   type Entry,
@@ -16,11 +16,11 @@ import type { DurableLog } from "./storage/durable-log.js";
 export interface ApplierParts {
   readonly log: Pick<DurableLog, "snapshot" | "snapshotChunk">;
   readonly stateMachine: Pick<StateMachine, "apply" | "restore">;
-  /** The node stops: nothing is applied from here on. */
+  /** Aborted when the node stops. Nothing is applied after that. */
   readonly signal: AbortSignal;
-  /** Ends what reads the state that a snapshot is about to replace. */
+  /** Stops readers of the state that a snapshot is about to replace. */
   readonly beforeRestore: () => Promise<void>;
-  /** The state machine has arrived at `index`, by these entries; by a snapshot where there are none. */
+  /** Called when the state machine reaches `index`. `entries` is empty if a snapshot was restored. */
   readonly onApplied: (index: LogIndex, entries: readonly Entry[]) => void;
   /** The state machine failed outside of a call of `apply`. */
   readonly onFatal: (error: unknown) => void;
@@ -29,19 +29,19 @@ export interface ApplierParts {
 export class Applier {
   readonly #parts: ApplierParts;
   #appliedIndex = logIndex(0);
-  /** The state machine is to be restored from it before anything else. */
+  /** A snapshot that must be restored before any entry is applied. */
   #target: SnapshotMeta | undefined;
-  /** Handed out behind the target, oldest first. */
+  /** Entries queued until the target is restored, oldest first. */
   #waiting: (readonly Entry[])[] = [];
   #restoring: Promise<void> | undefined;
 
-  /** Begins behind the snapshot on disk, where there is one: entries wait until `start`. */
+  /** If there is a snapshot on disk, entries are queued until `start` has restored it. */
   constructor(parts: ApplierParts) {
     this.#parts = parts;
     this.#target = parts.log.snapshot();
   }
 
-  /** What the state machine has arrived at; 0 until the first restore is done. */
+  /** The last applied index. 0 until the first restore finishes. */
   get appliedIndex(): LogIndex {
     return this.#appliedIndex;
   }
@@ -55,14 +55,14 @@ export class Applier {
     if (this.#target !== undefined) this.#restoring ??= this.#restoreNewest();
   }
 
-  /** A snapshot was received: it covers all that was handed out before. */
+  /** Restores a received snapshot. It covers all queued entries, so they are dropped. */
   restore(meta: SnapshotMeta): void {
     this.#target = meta;
     this.#waiting = [];
     this.#restoring ??= this.#restoreNewest();
   }
 
-  /** Now, or behind the restore that is under way. */
+  /** Applies the entries immediately, or after the restore in progress. */
   apply(entries: readonly Entry[]): void {
     const last = entries.at(-1);
     if (last === undefined) return;
@@ -75,7 +75,7 @@ export class Applier {
     this.#parts.onApplied(last.index, entries);
   }
 
-  /** Resolves when no restore is under way. */
+  /** Resolves when no restore is in progress. */
   async settled(): Promise<void> {
     await this.#restoring;
   }
@@ -90,7 +90,7 @@ export class Applier {
     }
   }
 
-  /** False where there is nothing to go on with for now. */
+  /** Returns false if the restore loop should stop for now. */
   async #tryRestore(meta: SnapshotMeta): Promise<boolean> {
     const { log, stateMachine, signal, beforeRestore, onApplied } = this.#parts;
     await beforeRestore();
@@ -103,7 +103,7 @@ export class Applier {
     }
     if (signal.aborted) return false;
     if (this.#target !== meta) return true;
-    // The newer one is on disk already, and the core is about to name it.
+    // A newer snapshot is already on disk, and the core is about to report it.
     if (content.isReplaced) return false;
     if (failure !== undefined) throw failure.error;
     this.#target = undefined;
@@ -116,10 +116,10 @@ export class Applier {
   }
 }
 
-// The content of a snapshot on disk, for a state machine that is restored from it: chunk by chunk,
-// with a turn of the event loop between two, so that ticks and messages are not held up.
+// Streams a snapshot from disk to the state machine. It yields to the event loop between chunks so that ticks
+// and messages are not delayed.
 
-/** Of what one read takes from the disk, and holds in memory. */
+/** Maximum size of one disk read. */
 const CHUNK_BYTES = 256 * 1024;
 
 export class SnapshotContent implements AsyncIterable<Uint8Array> {
@@ -134,7 +134,7 @@ export class SnapshotContent implements AsyncIterable<Uint8Array> {
     this.#signal = signal;
   }
 
-  /** A newer one has taken its place on disk before it was read to its end. */
+  /** Whether a newer snapshot replaced this one before it was fully read. */
   get isReplaced(): boolean {
     return this.#isReplaced;
   }

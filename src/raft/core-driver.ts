@@ -1,6 +1,6 @@
-// Turns of the event loop around a core: what is put into it within one turn makes one batch, which
-// shares an append message and a sync. Messages go to the transport, writes to the disk, and the rest of
-// what the core has ready to whoever holds the driver.
+// Drives the Raft core from the event loop. All inputs of one turn form a batch that shares an append message
+// and a disk sync. The driver passes messages to the transport, writes to the disk, and the rest of each
+// `Ready` to its owner.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { RaftEvent, LogIndex, RaftCore, Ready, Write } from "./core/index.js";
 import { NodeStopped } from "./errors.js";
@@ -11,13 +11,13 @@ export interface CoreDriverOptions {
   readonly core: RaftCore;
   readonly log: Pick<DurableLog, "write" | "lost">;
   readonly transport: RaftTransport;
-  /** Told after each write that appended entries: the disk has the log up to there. */
+  /** Called after each write that appended entries. The log is durable up to `index`. */
   readonly onPersisted: (index: LogIndex) => void;
-  /** Told before anything of the batch is sent: so it is noted before others can act on it. */
+  /** Called before the batch is sent, so events are recorded before peers can act on them. */
   readonly onRaftEvents: (happenings: readonly RaftEvent[]) => void;
-  /** Told of each batch, its messages sent and its write under way. */
+  /** Called for each batch, after its messages are sent and its write has started. */
   readonly onReady: (ready: Ready) => void;
-  /** The core found a broken promise, or the disk failed: called once, and `halt` is to follow. */
+  /** Called once if a Raft invariant is violated or the disk fails. The owner must then call `halt`. */
   readonly onFatal: (error: unknown) => void;
 }
 
@@ -43,25 +43,25 @@ export class CoreDriver {
     return this.#stopping.signal.aborted;
   }
 
-  /** A server that writes nothing at the moment must not go on leading or voting without its disk either. */
+  /** Fails if the disk is lost. Even an idle server must not lead or vote without its disk. */
   watchDisk(): void {
     const { lost } = this.#options.log;
     lost?.addEventListener("abort", () => this.fail(lost.reason), { signal: this.signal });
   }
 
-  /** Nothing is put in, sent or written from now on, but for the write that is under way. */
+  /** Stops all inputs, sends and writes. A write in flight still finishes. */
   halt(): void {
     this.#stopping.abort();
     clearImmediate(this.#scheduled);
   }
 
-  /** Resolves when the write under way has ended. */
+  /** Resolves when the write in flight has finished. */
   async settled(): Promise<void> {
     await this.#writing;
   }
 
   /**
-   * Calls the core; where it finds a broken promise, the driver fails and the caller learns why.
+   * Calls the core. If the call throws, fails the driver and rethrows the error.
    * @throws NodeStopped
    */
   guard<T>(call: () => T): T {
@@ -74,7 +74,7 @@ export class CoreDriver {
     }
   }
 
-  /** Puts something into the core, unless it has stopped. */
+  /** Passes an input to the core, unless the driver has stopped. */
   input(step: () => void): void {
     if (this.isStopped) return;
     try {
@@ -88,8 +88,8 @@ export class CoreDriver {
   }
 
   /**
-   * Something was put in: what the core has ready is handled at the end of this turn.
-   * @param isLast nothing else is put in before that: it is handled now
+   * Schedules processing of the core's output for the end of this turn.
+   * @param isLast no more input is expected in this turn, so process the output now
    */
   schedule(isLast = false): void {
     if (this.isStopped) return;
@@ -114,8 +114,8 @@ export class CoreDriver {
       while (!this.isStopped && core.hasReady()) {
         const ready = core.ready();
         this.#handle(ready);
-        // Whoever waited for these may propose the next in this very turn, and the append that
-        // carries it tells of the commit, too.
+        // Yield, because callers waiting for these entries may propose more in this turn. The append for those
+        // proposals then also carries the new commit index.
         if (ready.committed.length > 0) {
           this.schedule();
           return;
@@ -139,7 +139,7 @@ export class CoreDriver {
     this.#options.onReady(ready);
   }
 
-  /** Writes what there is, and what has gathered meanwhile, each time with one sync. */
+  /** Flushes pending writes until none remain, with one sync per group. */
   async #writeAll(): Promise<void> {
     const { core, log, transport, onPersisted } = this.#options;
     try {
@@ -154,7 +154,7 @@ export class CoreDriver {
         });
         const last = writes.findLast(({ entries }) => entries.length > 0)?.entries.at(-1);
         if (last !== undefined) onPersisted(last.index);
-        // Commits that this write made possible go out before the next one is waited for.
+        // Deliver the commits that this write enabled before waiting for the next write.
         this.#drive();
       }
     } catch (error) {
@@ -164,7 +164,7 @@ export class CoreDriver {
     }
   }
 
-  /** The transport sends with the next turn: so not behind a write, but while the disk syncs. */
+  /** The transport sends on the next turn. Waiting for it lets replication overlap with the disk sync. */
   async #takeWrites(): Promise<readonly Write[]> {
     if (this.#isSending) await nextTurn();
     const writes = this.isStopped ? [] : this.#writes;

@@ -1,5 +1,5 @@
-// Errors of the world that users of a Raft node handle. Broken promises of the code are
-// InvariantViolation, and end the node.
+// Operational errors that users of a Raft node must handle. Bugs raise InvariantViolation instead, which stops
+// the node.
 import type { LogIndex, NodeId } from "./core/index.js";
 
 /** Leadership was lost before the commit was known: the proposal may or may not be committed. */
@@ -7,7 +7,7 @@ export class ProposalLost extends Error {
   override readonly name = "ProposalLost";
 }
 
-/** The call was refused; it changed nothing. */
+/** The call was rejected and had no effect. */
 export class ProposalRefused extends Error {
   override readonly name = "ProposalRefused";
 
@@ -19,17 +19,17 @@ export class ProposalRefused extends Error {
   }
 }
 
-/** No leader with a quorum answered in time. Asking again is safe. */
+/** No leader confirmed the read with a quorum in time. It is safe to retry. */
 export class NoLeader extends Error {
   override readonly name = "NoLeader";
 }
 
-/** Another server did not take over in time; the old leader goes on. */
+/** No other server took over in time. The old leader continues. */
 export class TransferFailed extends Error {
   override readonly name = "TransferFailed";
 }
 
-/** The node has stopped, by its owner or because its disk failed. */
+/** The node was stopped by its owner or by a disk failure. */
 export class NodeStopped extends Error {
   override readonly name = "NodeStopped";
 
@@ -38,7 +38,7 @@ export class NodeStopped extends Error {
   }
 }
 
-/** Out of the content of a snapshot that is being read: a newer one has come in meanwhile. */
+/** Thrown while reading a snapshot if a newer one has replaced it. */
 export class SnapshotReplaced extends Error {
   override readonly name = "SnapshotReplaced";
 

@@ -1,6 +1,6 @@
-// A cluster of one from what a single server has on disk, where the others are lost for good. Raft has no
-// such step: whoever takes it says that nobody else will speak for the old cluster, and loses what a
-// majority had decided without this server.
+// Creates a single-server cluster from one server's disk after the others are permanently lost. This is outside
+// the Raft protocol. The caller must ensure that the old cluster stays down, and entries committed without this
+// server are lost.
 import {
   emptyMembership,
   encodeMembership,
@@ -19,18 +19,18 @@ import { RaftLog } from "./core/raft-log.js";
 import { crc32c } from "./storage/crc32c.js";
 import type { RaftStorage, StorageIdentity } from "./storage/index.js";
 
-/** What one server has of its cluster's log. */
+/** A summary of one server's persistent Raft state. */
 export interface Remains {
-  /** The configuration in force. */
+  /** The configuration in effect. */
   readonly membership: Membership;
   readonly lastIndex: LogIndex;
-  /** Of the last entry. */
+  /** Term of the last entry. */
   readonly lastTerm: Term;
-  /** Latest term that the server has heard of. */
+  /** The latest term that the server has seen. */
   readonly term: Term;
-  /** Up to here the server knew that entries were decided; what is behind may have been. */
+  /** The highest index known to be committed. Later entries may have been committed too. */
   readonly commit: LogIndex;
-  /** 0 where there is none. */
+  /** 0 if there is no snapshot. */
   readonly snapshotIndex: LogIndex;
 }
 
@@ -46,18 +46,18 @@ export function remainsOf(storage: RaftStorage): Remains {
 }
 
 /**
- * How far the terms of a refounded cluster are past those that its server knew of: the old cluster may have
- * held elections without it, and no entry of the new one may be taken for one of the old.
+ * The gap between the server's last known term and the new cluster's first. The old cluster may have held more
+ * elections, and entries of the two clusters must never share a term.
  */
 const TERMS_APART = 1_000_000;
 
 /**
- * Makes the server of this folder the only voter of a new cluster, whose log starts after `state`. The
- * identity changes first, so the old cluster cannot use a folder that a crash left half done. Such a
- * folder can be refounded again.
+ * Makes this directory's server the only voter of a new cluster, whose log starts after `state`. The identity
+ * changes first, so the old cluster cannot use the directory after a crash partway through. In that case, call
+ * this function again.
  * @param mesh the new cluster, with an ID that was never used, and any other clusters that it replaces
  * @param state replaces the snapshot and the log, which its content may read
- * @throws StorageFailure, LogCorrupt, and what the content throws
+ * @throws StorageFailure, LogCorrupt, and any error from the content
  */
 export async function refound(
   storage: RaftStorage,
@@ -78,8 +78,8 @@ export async function refound(
 }
 
 /**
- * Whether a folder was left half way when it was refounded: it is of the new cluster, which it has not begun.
- * Its server must not start: what it knows of is the old one's members.
+ * Whether `refound` was interrupted. The directory then has the new cluster's identity but the old cluster's
+ * members, so the server must not start.
  */
 export function isRecoveryIncomplete({ identity, hardState }: RaftStorage): boolean {
   return hardState.term < (identity?.beginsAtTerm ?? 0);
@@ -87,16 +87,16 @@ export function isRecoveryIncomplete({ identity, hardState }: RaftStorage): bool
 
 /** The snapshot with which a new cluster starts. */
 export interface FoundState {
-  /** The entry that it is of, and its term. */
+  /** The index and term of the last entry that the snapshot covers. */
   readonly index: number;
   readonly term: number;
   readonly content: AsyncIterable<Uint8Array>;
 }
 
 /**
- * Makes the server of a folder without state the only voter of a new cluster that begins with a snapshot.
- * Where it does not end well the folder is of no use, and is to be emptied.
- * @throws StorageFailure, and what the content throws
+ * Bootstraps a single-voter cluster from a snapshot, in a directory without state. If it fails, the directory
+ * must be emptied.
+ * @throws StorageFailure, and any error from the content
  */
 export async function foundFromState(
   storage: RaftStorage,
@@ -128,7 +128,7 @@ function firstTerm(last: { readonly term: Term }): Term {
   return term(last.term + TERMS_APART);
 }
 
-/** The first entry of the new cluster, behind the last of what it begins with. */
+/** Appends the new cluster's first entry, a single-voter configuration, after `last`. */
 async function beginAlone(
   storage: RaftStorage,
   self: Member,

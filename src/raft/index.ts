@@ -1,4 +1,4 @@
-// The public surface of the Raft module: a node, what it needs, and the words of the protocol.
+// The public API of the Raft module: the node, its dependencies and the protocol types.
 export { LogWentBack } from "./core/errors.js";
 export type * from "./core/raft-event.js";
 export type * from "./core/message.js";

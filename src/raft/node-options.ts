@@ -1,4 +1,4 @@
-// What a Raft node is given, with its defaults.
+// A Raft node's options and their defaults.
 import {
   type RaftEvent,
   type LogIndex,
@@ -11,23 +11,20 @@ import type { DurableLog } from "./storage/durable-log.js";
 import type { StateMachine } from "./state-machine.js";
 
 export interface RaftTransport {
-  /** Must not block, nor call a node within its own turn; may drop, repeat and reorder. */
+  /** Must not block or call a node synchronously. May drop, duplicate and reorder messages. */
   send(messages: readonly Message[]): void;
 }
 
-/** When snapshots are taken of a state machine that offers them, and what the log keeps. */
+/** Controls when snapshots are taken and how much of the log is kept. */
 export interface SnapshotPolicy {
-  /** A snapshot is taken when that many entries were applied since the last one. Default 100,000. */
+  /** Take a snapshot after this many applied entries. Default 100,000. */
   readonly everyEntries?: number;
   /**
-   * Or when these entries hold that many bytes. Default 64 MiB. In either case not before they hold as
-   * many as the last snapshot.
+   * Take a snapshot after this many applied bytes. Default 64 MiB. Neither threshold triggers until the new
+   * entries are as large as the last snapshot.
    */
   readonly everyBytes?: number;
-  /**
-   * Newest entries that the log keeps beside a snapshot, for followers that are a little behind.
-   * Default 10,000.
-   */
+  /** Number of recent entries kept after a snapshot, for followers that lag slightly. Default 10,000. */
   readonly keepEntries?: number;
 }
 
@@ -36,36 +33,36 @@ export interface RaftNodeOptions {
   readonly log: DurableLog;
   readonly transport: RaftTransport;
   readonly stateMachine: StateMachine;
-  /** The disk failed, or the code broke a promise: the node has stopped itself. Called once. */
+  /** Called once if the node stops itself because the disk failed or an invariant was violated. */
   readonly onFatal: (error: unknown) => void;
   /** Default 50. */
   readonly tickMs?: number;
-  /** Minimum election timeout; each is drawn from [n, 2n). Default 10. */
+  /** Minimum election timeout. Each timeout is drawn at random from [n, 2n). Default 10. */
   readonly electionTicks?: number;
   /** Default 1. */
   readonly heartbeatTicks?: number;
-  /** Of the payload of one append message. Default 256 KiB. */
+  /** Maximum payload of one append message. Default 256 KiB. */
   readonly maxEntriesBytes?: number;
-  /** Append messages on their way to one follower. Default 64. */
+  /** Maximum append messages in flight to one follower. Default 64. */
   readonly maxInflightMessages?: number;
-  /** Proposals of this leader that wait for their commit; above, they are refused. Default 32 MiB. */
+  /** Maximum size of the leader's uncommitted proposals. Further proposals are rejected. Default 32 MiB. */
   readonly maxUncommittedBytes?: number;
   /** Uniform in [0, 1). Default `Math.random`. */
   readonly random?: () => number;
   readonly snapshots?: SnapshotPolicy;
   /**
-   * The state machine could not give a snapshot: another is asked for when the policy says so again.
-   * The log grows meanwhile.
+   * Called if the state machine fails to produce a snapshot. The log grows until the policy triggers another
+   * attempt.
    */
   readonly onSnapshotFailed?: (error: unknown) => void;
-  /** Told after each write that appended entries: the disk has the log up to there. */
+  /** Called after each write that appended entries. The log is durable up to `index`. */
   readonly onPersisted?: (index: LogIndex) => void;
   /**
    * Called on each tick while this server leads only because of slack, without a recent response
    * from a quorum. Another leader may exist, so anything that relies on check-quorum must pause.
    */
   readonly onQuorumOverdue?: () => void;
-  /** Told what this server did in elections, and why, in order. */
+  /** Receives this server's Raft events, in order. */
   readonly onRaftEvents?: (happenings: readonly RaftEvent[]) => void;
 }
 
@@ -95,11 +92,11 @@ const DEFAULTS = {
 /** The options with every default resolved. */
 export interface RaftNodeConfig extends Required<RaftNodeOptions> {
   readonly snapshots: Required<SnapshotPolicy>;
-  /** That a read, or a transfer, is given. */
+  /** Timeout for a read or a leadership transfer. */
   readonly waitLimitMs: number;
 }
 
-/** Election timeouts that a read, or a transfer, is given. */
+/** Timeout for a read or a leadership transfer, in election timeouts. */
 const WAIT_LIMIT_TIMEOUTS = 4;
 
 export function resolveNodeOptions(options: RaftNodeOptions): RaftNodeConfig {
@@ -108,7 +105,10 @@ export function resolveNodeOptions(options: RaftNodeOptions): RaftNodeConfig {
   return { ...config, waitLimitMs: WAIT_LIMIT_TIMEOUTS * config.electionTicks * config.tickMs };
 }
 
-/** The core begins behind the snapshot on disk: until that is restored, what it hands out waits. */
+/**
+ * The core starts at the snapshot on disk. The entries that it delivers are queued until that snapshot is
+ * restored.
+ */
 export function coreOptionsOf(config: RaftNodeConfig): RaftCoreOptions {
   const { id, log, random, electionTicks, heartbeatTicks } = config;
   const { maxEntriesBytes, maxInflightMessages, maxUncommittedBytes } = config;

@@ -1,4 +1,4 @@
-// A server with real time, a disk and a transport: what others ask of it, and who waits for what.
+// Connects the Raft core to a clock, a disk, a transport and a state machine, behind a promise-based API.
 import { Applier } from "./applier.js";
 import { CoreDriver } from "./core-driver.js";
 import {
@@ -80,8 +80,8 @@ export class RaftNode {
   }
 
   /**
-   * Begins to take part. The state machine is restored from the snapshot on disk, if there is one,
-   * while the node already votes and answers, and rather lets another one lead.
+   * Starts the node. While a snapshot from disk is being restored, the node votes and responds but prefers not
+   * to lead.
    */
   start(): void {
     const clock = new TickClock(this.#config.tickMs, performance.now());
@@ -91,7 +91,7 @@ export class RaftNode {
       this.#softStates.expire(nowMs);
       this.#slack.tick(nowMs);
       this.#driver.input(() => {
-        // A leader whose state machine is not there yet could apply nothing.
+        // A leader could not apply entries while its state machine is being restored.
         const yields = this.#applier.isRestoring || this.#yieldsLeadership;
         this.#core.setLeadershipPriority(yields ? 0 : MAX_LEADERSHIP_PRIORITY);
         this.#core.setSlack(Math.floor(this.#slack.slackMs / this.#config.tickMs));
@@ -106,8 +106,8 @@ export class RaftNode {
   }
 
   /**
-   * Waits for what the disk and the state machine are doing; the log may be closed then. Whatever
-   * waits for the node is rejected with NodeStopped.
+   * Stops the node and rejects pending requests with NodeStopped. Resolves when disk and state machine work has
+   * finished and the log may be closed.
    */
   async stop(): Promise<void> {
     this.#halt();
@@ -124,7 +124,10 @@ export class RaftNode {
     });
   }
 
-  /** Appends a command, if this server leads. @param isLast this turn adds nothing to it: it goes out now */
+  /**
+   * Appends a command if this server is the leader.
+   * @param isLast no more proposals follow in this turn, so send this one immediately
+   */
   propose(data: Uint8Array, isLast = false): Proposal {
     if (this.#driver.isStopped) return { kind: "refused", reason: "stopped", leader: undefined };
     const result = this.#driver.guard(() => this.#core.propose([data]));
@@ -135,7 +138,7 @@ export class RaftNode {
   }
 
   /**
-   * Appends a command to the log; resolves when it is committed and applied here, with its index.
+   * Appends a command. Resolves with its index once it is committed and applied locally.
    * @throws ProposalRefused, ProposalLost, NodeStopped
    */
   async commit(data: Uint8Array): Promise<LogIndex> {
@@ -148,13 +151,13 @@ export class RaftNode {
     throw reason === "stopped" ? new NodeStopped() : new ProposalRefused(reason, leader);
   }
 
-  /** False where a proposal would be refused: not the leader, or about to hand over. */
+  /** Whether this server is the leader and is not transferring leadership. */
   canPropose(): boolean {
     return !this.#driver.isStopped && this.#core.canPropose();
   }
 
   /**
-   * Changes the configuration; resolves when the change is committed, with its index.
+   * Changes the configuration. Resolves with the entry's index once it is committed.
    * @throws ProposalRefused, ProposalLost, NodeStopped
    */
   async changeMembership(changes: readonly MemberChange[]): Promise<LogIndex> {
@@ -166,7 +169,7 @@ export class RaftNode {
   }
 
   /**
-   * Resolves once everything that was committed before the call is applied here, with its index.
+   * Resolves with the read index once everything committed before the call is applied locally.
    * @throws NoLeader, NodeStopped
    */
   async readIndex(): Promise<LogIndex> {
@@ -180,7 +183,7 @@ export class RaftNode {
   }
 
   /**
-   * Hands leadership over; resolves when this server knows the new leader.
+   * Transfers leadership. Resolves when this server learns of the new leader.
    * @throws ProposalRefused, TransferFailed, NodeStopped
    */
   async transferLeadership(to?: NodeId): Promise<NodeId> {
@@ -194,13 +197,16 @@ export class RaftNode {
     });
   }
 
-  /** From now on another one rather leads: hands over as soon as there is one that can. */
+  /**
+   * Permanently lowers this server's priority, so it transfers leadership as soon as another server can take
+   * it.
+   */
   yieldLeadership(): void {
     this.#yieldsLeadership = true;
   }
 
   /**
-   * Resolves once this server knows a leader, with its id; at once where it does.
+   * Resolves with the leader's ID as soon as one is known.
    * @throws NodeStopped
    */
   async whenLed(): Promise<NodeId> {
@@ -209,23 +215,23 @@ export class RaftNode {
   }
 
   /**
-   * Takes a snapshot now, whatever the policy says, or joins the one under way; resolves when it is
-   * on disk. Undefined where there is none to be had: the state machine offers none, or none that is
-   * newer, a snapshot is being restored, or the node stops.
-   * @throws what the state machine threw; StorageFailure, and the node stops
+   * Takes a snapshot regardless of the policy, or joins the one in progress, and resolves when it is on disk.
+   * Resolves with undefined if the state machine has no newer snapshot, a restore is in progress or the node is
+   * stopping.
+   * @throws any error from the state machine, or StorageFailure, which also stops the node
    */
   takeSnapshot(): Promise<SnapshotMeta | undefined> {
     return this.#driver.isStopped ? Promise.reject(new NodeStopped()) : this.#snapshots.take();
   }
 
-  /** The transport lost what was on its way to a peer. */
+  /** Reports that messages in flight to a peer were lost. */
   reportUnreachable(peer: NodeId): void {
     this.#driver.input(() => this.#core.reportUnreachable(peer));
   }
 
   /**
-   * The peer's machine answers that nothing listens there: its process has most likely ended. A dead
-   * leader is so replaced within a few ticks; one that lives all the same is not disturbed.
+   * Reports that nothing listens at a peer's address, so its process has probably exited. A dead leader is then
+   * replaced within a few ticks. A false report does not disrupt a live leader.
    */
   reportGone(peer: NodeId): void {
     this.#driver.input(() => this.#core.reportGone(peer));
@@ -254,32 +260,35 @@ export class RaftNode {
     return this.#softStates.current;
   }
 
-  /** Newest entry of this server's log, on disk or not. */
+  /** Index of the last log entry, persisted or not. */
   get lastIndex(): LogIndex {
     return this.#core.lastIndex();
   }
 
-  /** What the state machine has arrived at: 0 until it is restored after a start. */
+  /** The last applied index. 0 after a start until the state machine is restored. */
   get appliedIndex(): LogIndex {
     return this.#applier.appliedIndex;
   }
 
-  /** Of the newest snapshot on disk; 0 where there is none. */
+  /** Index of the newest snapshot on disk, or 0 if there is none. */
   get snapshotIndex(): LogIndex {
     return this.#config.log.snapshot()?.index ?? logIndex(0);
   }
 
-  /** Undefined where compacted; without voters where this server joined later and its log does not tell. */
+  /**
+   * The configuration in effect at `index`. Undefined if compacted. It has no voters if this server joined
+   * later and its log has no configuration by `index`.
+   */
   membershipAt(index: LogIndex): Membership | undefined {
     return this.#core.membershipAt(index);
   }
 
-  /** Role, leader or term have changed; returns how to stop listening. */
+  /** Subscribes to changes of role, leader or term. Returns a function that unsubscribes. */
   onSoftState(listener: (state: SoftState) => void): () => void {
     return this.#softStates.listen(listener);
   }
 
-  /** The configuration in force has changed, committed or not; returns how to stop listening. */
+  /** Subscribes to configuration changes, committed or not. Returns a function that unsubscribes. */
   onMembership(listener: (membership: Membership) => void): () => void {
     return this.#membershipListeners.add(listener);
   }

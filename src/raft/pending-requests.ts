@@ -1,15 +1,14 @@
-// Proposals and reads that wait for the log.
+// Tracks pending proposals and reads.
 import type { Entry, LogIndex, NodeId, ProposalRejection, Term, ReadReady } from "./core/index.js";
 import { ProposalLost, NoLeader } from "./errors.js";
 
-// Proposals of this leader that wait for their commit, by index.
 
 export type Proposal =
   | {
       readonly kind: "accepted";
       readonly index: LogIndex;
       readonly term: Term;
-      /** Rejects with ProposalLost where the outcome is unknown, NodeStopped at the end. */
+      /** Rejects with ProposalLost if the outcome is unknown, or with NodeStopped if the node stops. */
       readonly committed: Promise<void>;
     }
   | {
@@ -24,7 +23,7 @@ interface Pending {
   readonly reject: (error: Error) => void;
 }
 
-/** Bounded by the core, which refuses proposals past maxUncommittedBytes. */
+/** The leader's uncommitted proposals, by index. The core limits them with maxUncommittedBytes. */
 export class PendingProposals {
   readonly #byIndex = new Map<LogIndex, Pending>();
 
@@ -53,7 +52,7 @@ export class PendingProposals {
   }
 }
 
-// Linearizable reads on their way: first to a read index (§6.4), then until it is applied.
+// A linearizable read waits first for its read index (§6.4), then for that index to be applied.
 
 interface Read {
   readonly resolve: (index: LogIndex) => void;
@@ -63,12 +62,12 @@ interface Read {
 
 export class PendingReads {
   readonly #asked = new Map<number, Read>();
-  /** Have their index and wait until it is applied. */
+  /** Reads waiting for their read index to be applied. */
   #indexed: { readonly index: LogIndex; readonly read: Read }[] = [];
   #nextId = 1;
 
   /**
-   * @param ask hands the read's number to the core
+   * @param ask passes the read's ID to the core
    * @param giveUpAtMs monotonic time at which the read is rejected with NoLeader
    */
   add(ask: (requestId: number) => void, giveUpAtMs: number): Promise<LogIndex> {
@@ -98,7 +97,7 @@ export class PendingReads {
     for (const { index, read } of waiting) if (index <= applied) read.resolve(index);
   }
 
-  /** Gives up what has waited too long. */
+  /** Rejects reads that have timed out. */
   expire(nowMs: number): void {
     const error = new NoLeader("no leader confirmed the read in time");
     for (const [requestId, read] of this.#asked) {

@@ -1,5 +1,5 @@
-// Takes snapshots of the state machine as the policy says, and lets the log go that they cover.
-// Everything here goes on beside the node's turns; a bad disk is the only thing that ends the node.
+// Takes snapshots according to the policy and compacts the log that they cover. The work runs in the
+// background. A disk failure stops the node, but a state machine that fails to produce a snapshot does not.
 import { entryBytes } from "./core/log-tail.js";
 import {
   type Entry,
@@ -15,8 +15,8 @@ import type { SnapshotPolicy } from "./node-options.js";
 import type { StateMachine, StateSnapshot } from "./state-machine.js";
 
 /**
- * A snapshot that is on its way to a follower is not replaced by a newer one, or the transfer would
- * begin anew: one that is due waits, until the policy's measures are exceeded this many times.
+ * Replacing a snapshot restarts any transfer of it. A due snapshot therefore waits for transfers, until the
+ * policy's thresholds are exceeded by this factor.
  */
 const MAX_POSTPONEMENT = 4;
 
@@ -24,17 +24,17 @@ export interface SnapshotTakerParts {
   readonly log: DurableLog;
   readonly stateMachine: Pick<StateMachine, "snapshot" | "mayCompactThrough">;
   readonly policy: Required<SnapshotPolicy>;
-  /** While it restores, what the state machine holds is of no index. */
+  /** During a restore, the state machine's state corresponds to no index. */
   readonly applier: { readonly appliedIndex: LogIndex; readonly isRestoring: boolean };
   readonly core: {
     membershipAt(index: LogIndex): Membership | undefined;
     status(): { readonly peers: readonly { readonly snapshotOffset: number | undefined }[] };
   };
-  /** Told of each that is taken. */
+  /** Called for each snapshot taken. */
   readonly onRaftEvents: (happenings: readonly RaftEvent[]) => void;
-  /** The state machine could not give one. */
+  /** Called if the state machine fails to produce a snapshot. */
   readonly onFailed: (error: unknown) => void;
-  /** The disk failed, or a promise was broken. */
+  /** Called if the disk fails or an invariant is violated. */
   readonly onFatal: (error: unknown) => void;
 }
 
@@ -47,7 +47,7 @@ const NONE: Outcome = { kind: "none" };
 
 export class SnapshotTaker {
   readonly #parts: SnapshotTakerParts;
-  /** Applied since a snapshot was last begun. */
+  /** Entries applied since the last snapshot started. */
   #entries = 0;
   #bytes = 0;
   #taking: { readonly outcome: Promise<Outcome>; readonly abort: AbortController } | undefined;
@@ -58,20 +58,20 @@ export class SnapshotTaker {
     this.#parts = parts;
   }
 
-  /** None: a snapshot was restored. */
+  /** `entries` is empty if a snapshot was restored. */
   noteApplied(entries: readonly Entry[]): void {
     if (entries.length === 0) this.#begun();
     this.#entries += entries.length;
     for (const entry of entries) this.#bytes += entryBytes(entry);
   }
 
-  /** What is counted begins anew. */
+  /** Resets the counters. */
   #begun(): void {
     this.#entries = 0;
     this.#bytes = 0;
   }
 
-  /** Does what is due. */
+  /** Starts a snapshot or a compaction if one is due. */
   tick(): void {
     if (this.#parts.applier.isRestoring) return;
     if (this.#taking === undefined && this.#isDue()) {
@@ -86,8 +86,8 @@ export class SnapshotTaker {
   }
 
   /**
-   * Takes one now, or joins the one under way. Undefined where there is none to be had.
-   * @throws what the state machine threw
+   * Takes a snapshot now, or joins the one in progress. Undefined if none is available.
+   * @throws any error from the state machine
    */
   async take(): Promise<SnapshotMeta | undefined> {
     const outcome = await (this.#taking?.outcome ?? this.#begin()).catch((error: unknown) => {
@@ -104,18 +104,18 @@ export class SnapshotTaker {
     }
   }
 
-  /** Gives up what is under way; resolves when nothing is. */
+  /** Aborts the snapshot in progress and waits for all background work. */
   async abort(): Promise<void> {
     this.#taking?.abort.abort();
     await this.settled();
   }
 
-  /** Resolves when nothing is under way. */
+  /** Resolves when no snapshot or compaction is in progress. */
   async settled(): Promise<void> {
     await Promise.allSettled([this.#taking?.outcome, this.#compacting]);
   }
 
-  /** The newest snapshot is on its way to a follower. */
+  /** Whether a snapshot is being sent to a follower. */
   #isSending(): boolean {
     return this.#parts.core
       .status()
@@ -125,8 +125,7 @@ export class SnapshotTaker {
   #isDue(): boolean {
     const { log, stateMachine, policy } = this.#parts;
     if (stateMachine.snapshot === undefined) return false;
-    // A large state is not written again for a log that is small beside it: what snapshots write in
-    // all is no more than what the log does.
+    // Do not rewrite a large state for a small log. This keeps total snapshot writes within total log writes.
     if (this.#bytes < (log.snapshot()?.sizeBytes ?? 0)) return false;
     const measure = Math.max(this.#entries / policy.everyEntries, this.#bytes / policy.everyBytes);
     return measure >= MAX_POSTPONEMENT || (measure >= 1 && !this.#isSending());
@@ -190,12 +189,14 @@ export class SnapshotTaker {
   }
 }
 
-/** What it throws once it is not wanted any more is no failure. */
+/** An error after an abort is not a failure. */
 function failed(error: unknown, signal: AbortSignal): Outcome {
   return signal.aborted ? NONE : { kind: "failed", error };
 }
 
-/** Tells a failure of the content, which harms nothing, from one of the disk. */
+/**
+ * Reports errors from the content, which are harmless, so that they can be distinguished from disk failures.
+ */
 async function* watched(
   content: StateSnapshot["content"],
   signal: AbortSignal,

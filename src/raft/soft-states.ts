@@ -1,9 +1,8 @@
-// Role, leader and term as they are: those who want to hear of each change, and those who wait for a leader,
-// or for another one.
+// Holds the current role, leader and term, and notifies listeners and waiters of changes.
 import type { SoftState } from "./core/index.js";
 
 interface Wait {
-  /** True where it was what was waited for. */
+  /** Returns true if the state satisfies the wait. */
   readonly see: (state: SoftState) => boolean;
   readonly reject: (error: Error) => void;
   readonly giveUp: GiveUp | undefined;
@@ -28,12 +27,12 @@ export class SoftStates {
     return this.#current;
   }
 
-  /** Calls the listener at each change; returns how to end that. */
+  /** Calls the listener on each change. Returns a function that unsubscribes. */
   listen(listener: (state: SoftState) => void): () => void {
     return this.#listeners.add(listener);
   }
 
-  /** Resolves with the first value that `pick` finds in a state that comes from now on. */
+  /** Resolves with the first defined value that `pick` returns for a future state. */
   next<Value>(pick: (state: SoftState) => Value | undefined, giveUp?: GiveUp): Promise<Value> {
     return new Promise((resolve, reject) => {
       const see = (state: SoftState): boolean => {
@@ -45,14 +44,14 @@ export class SoftStates {
     });
   }
 
-  /** Tells those who wait first, then those who listen. */
+  /** Notifies waiters first, then listeners. */
   changed(state: SoftState): void {
     this.#current = state;
     for (const wait of this.#waits) if (wait.see(state)) this.#waits.delete(wait);
     this.#listeners.tell(state);
   }
 
-  /** Gives up what has waited too long. */
+  /** Rejects waits that have timed out. */
   expire(nowMs: number): void {
     for (const wait of this.#waits) {
       if (wait.giveUp === undefined || wait.giveUp.atMs > nowMs) continue;
@@ -67,12 +66,12 @@ export class SoftStates {
   }
 }
 
-// Those who want to hear of something, each until it says otherwise.
+// A set of event listeners.
 
 export class Listeners<Event> {
   readonly #all = new Set<(event: Event) => void>();
 
-  /** Returns how to stop listening. */
+  /** Returns a function that unsubscribes. */
   add(listener: (event: Event) => void): () => void {
     this.#all.add(listener);
     return () => this.#all.delete(listener);

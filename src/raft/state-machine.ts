@@ -1,34 +1,34 @@
-// What a Raft node asks of the state machine that it replicates.
+// The interface of the state machine that a Raft node replicates.
 import type { Entry, LogIndex, SnapshotMeta } from "./core/index.js";
 
 /**
- * Lives in memory and starts empty: at a start it is brought up to date from the snapshot on disk
- * and the log after it. What one of its methods throws, except `snapshot`, ends the node.
+ * An in-memory state machine. It starts empty and is rebuilt from the snapshot on disk and the log after it. An
+ * error from any method except `snapshot` stops the node.
  */
 export interface StateMachine {
   /**
-   * Committed entries, each once, in order, noops and configurations included. Only `data` of kind
-   * "command" is the state machine's own. Called within the node's turn: it must not take long.
+   * Applies committed entries, exactly once and in order. They include no-ops and configurations, but only
+   * "command" entries hold state machine data. Runs synchronously in the node's turn, so it must be fast.
    */
   apply(entries: readonly Entry[]): void;
 
   /**
-   * The state as of `meta.index` takes the place of everything. Called at a start, and when a
-   * snapshot was received from the leader; nothing is applied until it resolves, while the node goes
-   * on voting and answering. It may be called again after it has failed with what `content` threw.
+   * Replaces the whole state with the snapshot at `meta.index`. Called at startup and after a snapshot arrives
+   * from the leader. The node keeps voting and responding, but applies nothing until this resolves. It may be
+   * called again after it fails with an error from `content`.
    *
-   * @param content what `snapshot` gave, in chunks of another size, to be read once; let through what
-   *   it throws: the snapshot was replaced by a newer one, or the node stops
+   * @param content the bytes from `snapshot`, in different chunks, readable once. Let its errors propagate:
+   *   they mean that the snapshot was replaced or the node is stopping.
    */
   restore(meta: SnapshotMeta, content: AsyncIterable<Uint8Array>): Promise<void>;
 
   /**
-   * A snapshot to be put on disk while entries go on being applied. Undefined where there is none to
-   * be had now, or what it throws: asked again after as many entries as the policy says. Absent: no
-   * snapshots are taken, and the log grows.
+   * Produces a snapshot, which is written to disk while entries continue to be applied. If it returns undefined
+   * or throws, the node retries at the policy's next threshold. Without this method, the log is never
+   * compacted.
    *
-   * @param applied newest entry that was applied
-   * @param signal the snapshot is not wanted any more: the node stops, or restores another one
+   * @param applied the last applied index
+   * @param signal aborted if the node stops or restores another snapshot
    */
   snapshot?(
     applied: LogIndex,
@@ -36,15 +36,15 @@ export interface StateMachine {
   ): StateSnapshot | undefined | Promise<StateSnapshot | undefined>;
 
   /**
-   * The log must keep all entries after this one for the state machine's owner, whatever snapshots
-   * there are. Asked once a tick. Absent: snapshots alone decide.
+   * The highest index that may be compacted, regardless of snapshots. Called once per tick. Without this
+   * method, only snapshots limit compaction.
    */
   mayCompactThrough?(): LogIndex;
 }
 
 export interface StateSnapshot {
-  /** The content is the state after this entry: with the entries after it, it gives any later one. */
+  /** The content is the state after this entry. Applying the later entries to it yields any later state. */
   readonly index: LogIndex;
-  /** Chunks of any size, read as fast as the disk takes them. */
+  /** Chunks of any size, read as fast as the disk accepts them. */
   readonly content: Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 }

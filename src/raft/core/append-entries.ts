@@ -1,5 +1,5 @@
-// The follower's side of AppendEntries (§3.5): the consistency check, dropping what conflicts, and
-// the acknowledgement that leaves once the entries are on disk.
+// The follower's side of AppendEntries (§3.5). It runs the consistency check, truncates conflicting entries and
+// acknowledges new entries once they are on disk.
 import { invariant } from "./errors.js";
 import { hearFromLeader } from "./leader-contact.js";
 import { logIndex } from "./types.js";
@@ -38,7 +38,7 @@ export function checkConsistency(log: FollowerLog, request: Append): number | "r
 
 export function handleAppendRequest(state: RaftState, message: AppendRequest): void {
   hearFromLeader(state, message.from);
-  // A snapshot is about to take the log's place; the leader sends again.
+  // A snapshot is about to replace the log. The leader will resend these entries.
   if (state.receiving.installing !== undefined) return;
   const { log } = state;
   checkForm(message);
@@ -56,7 +56,8 @@ export function handleAppendRequest(state: RaftState, message: AppendRequest): v
   }
   if (present < entries.length) replaceFrom(state, entries.slice(present));
   const isCommitNews = log.commitTo(logIndex(Math.min(message.leaderCommit, lastNew)));
-  // Acknowledged before. Was that lost, the leader asks again, with no news then.
+  // Skip the duplicate acknowledgement. If the first was lost, the leader retries with the same commit index,
+  // and that request gets a response.
   if (isCommitNews && entries.length === 0 && wasAcknowledged(state, message, lastNew)) return;
   acknowledge(state, message, lastNew);
 }
@@ -70,7 +71,10 @@ function wasAcknowledged(
   return isToSame && index <= acknowledged.index;
 }
 
-/** The first of `entries` is past the log's end, or differs from what stands there. */
+/**
+ * Appends `entries`, truncating the log first if they overlap it. The first entry must be past the end of the
+ * log or conflict with the existing entry.
+ */
 export function replaceFrom(state: RaftState, entries: readonly Entry[]): void {
   const { log, memberships, outbox } = state;
   const first = entries[0];
@@ -85,7 +89,7 @@ export function replaceFrom(state: RaftState, entries: readonly Entry[]): void {
 
 type Form = Pick<AppendRequest, "prevLogIndex" | "prevLogTerm" | "entries" | "term">;
 
-/** Throws for entries that no log of a server in that term can hold in that place. */
+/** Throws unless the entries are contiguous and their terms are ordered and at most the sender's term. */
 export function checkForm({ prevLogIndex, prevLogTerm, entries, term }: Form): void {
   let lastTerm = prevLogTerm;
   for (const [position, entry] of entries.entries()) {
@@ -95,7 +99,7 @@ export function checkForm({ prevLogIndex, prevLogTerm, entries, term }: Form): v
   }
 }
 
-/** A leader has every committed entry (§3.6.3): a conflict there means that the cluster is broken. */
+/** A leader has every committed entry (§3.6.3), so a conflict with one is a safety violation. */
 function checkCommitted(state: RaftState, message: AppendRequest): void {
   const { log } = state;
   const check = (index: LogIndex, term: number) => {
@@ -118,7 +122,7 @@ function acknowledge(state: RaftState, sender: Sender, matchIndex: LogIndex): vo
   respond(state, sender, { success: true, matchIndex });
 }
 
-/** Points the leader to the last entry that can match its own before `prevLogIndex`. */
+/** Rejects the append, with a hint at the last entry that could match the leader's log. */
 function reject(state: RaftState, message: AppendRequest): void {
   const { log } = state;
   const { prevLogIndex, prevLogTerm } = message;
@@ -145,7 +149,7 @@ function respond(
     admittedAt,
     result,
   };
-  // A refusal promises nothing.
+  // A rejection promises nothing, so it need not wait for the disk.
   if (result.success) state.outbox.sendAfterWrite(response);
   else state.outbox.send(response);
 }

@@ -1,11 +1,11 @@
-// Log catch-up from a voter that refuses: a server that is not elected for its outdated log asks such
-// a voter for what it lacks, and campaigns again with that. Without it, a server that alone reaches a
-// majority could wait for ever (the constrained election of Omni-Paxos, EuroSys 2023, section 2).
+// Log catch-up during elections. A candidate that is rejected for an outdated log fetches the missing entries
+// from that voter and campaigns again. Without this, the only server that can reach a majority might never be
+// elected (the constrained election scenario of Omni-Paxos, EuroSys 2023, section 2).
 //
-// A voter's log is the beginning of some leader's, so that what is adopted keeps log matching (§3.5);
-// whatever is adopted is more up to date than the own log was, so that nothing committed is lost with
-// what gives way (§3.6.1). It counts for no commit, and is acknowledged to no leader. docs/internals/raft.md has
-// the argument.
+// A voter's log is a prefix of some leader's log, so adopting it preserves Log Matching (§3.5). The adopted log
+// is always more up to date than the one it replaces, so no committed entry is lost (§3.6.1). Adopted entries
+// do not count toward a commit and are not acknowledged to any leader. docs/internals/raft.md has the full
+// argument.
 import { checkForm, replaceFrom } from "./append-entries.js";
 import { invariant } from "./errors.js";
 import { standsByLeader } from "./leader-contact.js";
@@ -16,7 +16,9 @@ import type { CatchUpRequest, CatchUpResponse } from "./message.js";
 import type { CatchUpAsking, RaftState } from "./state.js";
 import type { Entry, LogIndex, NodeId, Term } from "./types.js";
 
-/** The voter's side: knows no leader that could bring the asker up to date. */
+/**
+ * Whether this voter may offer its log. It does so only if it knows no leader that could update the candidate.
+ */
 export function mayOfferLog(state: RaftState): boolean {
   return (
     state.config.catchUp &&
@@ -26,7 +28,7 @@ export function mayOfferLog(state: RaftState): boolean {
   );
 }
 
-/** The voter's side: sends what follows the asker's entry, or says where to look for a match. */
+/** Responds with the entries that follow the candidate's entry, or with a hint at where the logs may match. */
 export function handleCatchUpRequest(state: RaftState, message: CatchUpRequest): void {
   if (!mayOfferLog(state)) return;
   const { from, prevLogIndex, prevLogTerm } = message;
@@ -60,7 +62,9 @@ function resultAfter(
   return { kind: "conflict", hintIndex, hintTerm };
 }
 
-/** A voter refused (a pre-vote, too) since its log is more complete, and may be asked for it. */
+/**
+ * Records that a voter rejected a vote or pre-vote because its log is more up to date, and offered that log.
+ */
 export function noteOfferedLog(state: RaftState, voter: NodeId): void {
   const { config, catchUp, log } = state;
   if (!config.catchUp || catchUp?.kind === "writing") return;
@@ -71,7 +75,7 @@ export function noteOfferedLog(state: RaftState, voter: NodeId): void {
   }
 }
 
-/** Asks a voter for its log behind an entry of the own one. */
+/** Asks a voter for the entries after `baseIndex`. */
 function askFrom(
   state: RaftState,
   voter: NodeId,
@@ -107,7 +111,9 @@ function awaitedPosition({ gathered, baseIndex, baseTerm }: CatchUpAsking) {
   return { prevLogIndex: last?.index ?? baseIndex, prevLogTerm: last?.term ?? baseTerm };
 }
 
-/** In the own term (a step before saw to that), and only while nobody is known to lead in it. */
+/**
+ * Handles a response in the current term, which the caller has checked. Ignored if the term has a known leader.
+ */
 export function handleCatchUpResponse(state: RaftState, message: CatchUpResponse): void {
   const { catchUp } = state;
   if (catchUp?.kind !== "asking" || catchUp.voter !== message.from) return;
@@ -130,15 +136,15 @@ export function handleCatchUpResponse(state: RaftState, message: CatchUpResponse
 }
 
 /**
- * Adopts what has come in as soon as it ends more up to date than the own log. Until then, as where
- * the own log ends in a later term than the voter's goes on with, it is kept aside.
+ * Buffers the received entries, and adopts them once they are more up to date than the local log. That can take
+ * several responses, for example if the local log ends in a later term than the first entries received.
  */
 function gather(state: RaftState, catchUp: CatchUpAsking, entries: readonly Entry[]): void {
   catchUp.gathered.push(...entries);
   catchUp.gatheredBytes += entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
   const last = catchUp.gathered.at(-1);
   if (entries.length === 0 || last === undefined) {
-    // The voter's log ends here: it has dropped what it refused for, or was asked twice.
+    // The voter has no more entries. It has truncated its log since the rejection, or it was asked twice.
     askNextVoter(state, catchUp);
   } else if (isMoreUpToDate(state, last)) {
     adopt(state, catchUp, last);
@@ -155,9 +161,10 @@ function isMoreUpToDate({ log }: RaftState, last: Entry): boolean {
 }
 
 /**
- * Puts the entries in the place of what conflicts with them. Where something gives way, in a new
- * term: the leader of the old one may reckon with what this server acknowledged to it, and tell it
- * by a heartbeat that this is committed. The campaign under way was for the log as it was.
+ * Replaces conflicting entries with the buffered ones, and abandons the campaign, which was for the old log.
+ *
+ * If any entry is truncated, the term is incremented. Otherwise the old term's leader could rely on an earlier
+ * acknowledgement and mark the replaced entries committed in a heartbeat.
  */
 function adopt(state: RaftState, { gathered, baseIndex, baseTerm }: CatchUpAsking, last: Entry) {
   const { log, receiving } = state;
@@ -173,7 +180,7 @@ function adopt(state: RaftState, { gathered, baseIndex, baseTerm }: CatchUpAskin
   state.catchUp = { kind: "writing", through: last.index };
 }
 
-/** Looks for the match further back, as a leader does (§3.5). */
+/** Searches further back for a matching entry, as a leader does (§3.5). */
 function backUp(
   state: RaftState,
   catchUp: CatchUpAsking,
@@ -182,7 +189,7 @@ function backUp(
 ): void {
   const { log } = state;
   const from = logIndex(Math.min(hintIndex, log.lastIndex));
-  // What is committed is in every log that is more up to date.
+  // Every more up-to-date log contains the committed entries, so stop at the commit index.
   const base = log.lastIndexWithTermAtMost(from, hintTerm, log.commit);
   const baseTerm = log.term(base);
   if (catchUp.gathered.length > 0 || base >= catchUp.baseIndex || baseTerm === undefined) {
@@ -192,7 +199,7 @@ function backUp(
   }
 }
 
-/** The one that was asked cannot help. */
+/** Gives up on the current voter and tries the next one, if any. */
 function askNextVoter(state: RaftState, { others }: CatchUpAsking): void {
   const [next, ...rest] = others;
   const { log } = state;
@@ -200,7 +207,7 @@ function askNextVoter(state: RaftState, { others }: CatchUpAsking): void {
   else askFrom(state, next, rest, log.lastIndex, log.lastTerm);
 }
 
-/** True where what was adopted is on disk by now, once: time to campaign with it. */
+/** Returns true, once, when the adopted entries are on disk and the server can campaign again. */
 export function finishCatchUp(state: RaftState): boolean {
   const { catchUp, log } = state;
   if (catchUp?.kind !== "writing" || log.persisted < catchUp.through) return false;

@@ -1,5 +1,5 @@
-// When an entry is committed: on disk on a quorum, and of the leader's own term (§3.6.2). What waits
-// for it goes on: proposals, changes of the configuration.
+// Advances the leader's commit index. An entry commits when a quorum has it on disk and it is from the leader's
+// current term (§3.6.2). A commit frees room for proposals and advances configuration changes.
 import { invariant } from "./errors.js";
 import { maybeAdvanceMembership } from "./membership-change.js";
 import { quorumIndex } from "./quorum/joint.js";
@@ -24,12 +24,15 @@ export function nextCommitIndex(log: LeaderLog, currentTerm: Term, stored: LogIn
   return stored > log.commit && log.term(stored) === currentTerm ? stored : log.commit;
 }
 
-/** Commits what a quorum has. Entries of former terms are committed along, never counted alone. */
+/**
+ * Commits the entries stored on a quorum. Entries from earlier terms commit only indirectly, through an entry
+ * of the current term.
+ */
 export function maybeCommit(state: RaftState): void {
   const { leadership, log } = state;
   if (leadership === undefined) return;
   const { peers, uncommitted } = leadership;
-  // The leader counts itself, where it votes, by its own disk (§10.2.1).
+  // If the leader is a voter, it counts only the entries on its own disk (§10.2.1).
   const stored = quorumIndex(state.memberships.current.quorum, (id) =>
     id === state.id ? log.persisted : (peers.get(id)?.match ?? 0),
   );

@@ -1,4 +1,4 @@
-// Elections (§3.4, §9.6): who campaigns, who votes for whom, when it is won.
+// Leader election (§3.4) and pre-vote (§9.6): campaigning, voting and counting votes.
 import { mayOfferLog, noteOfferedLog } from "./catch-up.js";
 import { standsByLeader } from "./leader-contact.js";
 import { voterIds } from "./membership.js";
@@ -42,7 +42,7 @@ interface Candidacy {
   readonly lastLogTerm: Term;
 }
 
-/** Campaigns, on trial first unless pre-votes are off. Does nothing where it may not lead. */
+/** Starts a campaign, with a pre-vote first if enabled. Does nothing if this server is not eligible to lead. */
 export function maybeCampaign(state: RaftState): void {
   if (state.role === "leader" || !isPromotable(state)) return;
   if (!state.config.preVote) {
@@ -54,7 +54,7 @@ export function maybeCampaign(state: RaftState): void {
   recordVote(state, state.id, true);
 }
 
-/** For real: the own vote counts once it is on disk (see `countOwnVote`). */
+/** Starts a real election. The candidate's own vote counts once it is on disk (see `countOwnVote`). */
 function campaign(state: RaftState, transfer: boolean): void {
   becomeCandidate(state, transfer);
   requestVotes(state, { preVote: false, transfer });
@@ -77,14 +77,14 @@ function requestVotes(
       lastLogTerm: log.lastTerm,
       transfer,
     };
-    // A real one vouches for the own vote and for the log that it describes: were they lost in a
-    // crash, the same term could be campaigned for with less.
+    // A real request waits until the candidate's vote and log are durable. Otherwise it could crash and
+    // campaign in the same term with a shorter log.
     if (preVote) outbox.send(request);
     else outbox.sendAfterWrite(request);
   }
 }
 
-/** The old leader asks for it (§3.10): no trial, no standing by that leader. */
+/** Campaigns at the leader's request (§3.10), bypassing pre-vote and leader stickiness. */
 export function handleTimeoutNow(state: RaftState): void {
   const isWaiting = state.role === "follower" || state.role === "pre-candidate";
   if (isWaiting && isPromotable(state)) campaign(state, true);
@@ -123,8 +123,8 @@ export function shouldGrantPreVote(
 }
 
 /**
- * A vote or a pre-vote is asked for. Granted whoever asks, member or not: the asker may be ahead in
- * its configuration (§4.1).
+ * Handles a vote or pre-vote request. The candidate need not be a known member, because its configuration may
+ * be newer (§4.1).
  */
 export function handleVoteRequest(state: RaftState, message: VoteRequest): void {
   const isComplete = isUpToDate(message, state.log);
@@ -160,7 +160,10 @@ export function handleVoteRequest(state: RaftState, message: VoteRequest): void 
   else state.outbox.send(response);
 }
 
-/** Before the vote is given: what speaks against it is read from the state. */
+/**
+ * Records a vote event. Call it before granting the vote, because it derives the rejection reason from the
+ * state.
+ */
 function noteVote(
   state: RaftState,
   { from: candidate, term, preVote: onTrial }: VoteRequest,
@@ -179,14 +182,14 @@ export function handleVoteResponse(state: RaftState, message: VoteResponse): voi
   const awaited = message.preVote ? "pre-candidate" : "candidate";
   if (state.role !== awaited) return;
   if (message.granted && message.term !== state.campaign?.term) return;
-  // A candidate whose trial was granted is about to win as it is.
+  // A candidate that passed the pre-vote is likely to win without catching up.
   if (message.offersLog && (message.preVote || !state.config.preVote)) {
     noteOfferedLog(state, message.from);
   }
   recordVote(state, message.from, message.granted);
 }
 
-/** The write that holds the own vote is done. */
+/** Counts the candidate's own vote once it is on disk. */
 export function countOwnVote(state: RaftState): void {
   if (state.role === "candidate") recordVote(state, state.id, true);
 }
@@ -194,7 +197,7 @@ export function countOwnVote(state: RaftState): void {
 function recordVote(state: RaftState, from: NodeId, granted: boolean): void {
   const votes = state.campaign?.votes;
   if (votes === undefined) return;
-  // A grant is a promise and stands; a refusal may be an old one, of a trial before this.
+  // A granted vote is final. A rejection may be left over from an earlier pre-vote, so a grant overrides it.
   if (granted || !votes.has(from)) votes.set(from, granted);
   switch (quorumVote(state.memberships.current.quorum, (id) => votes.get(id))) {
     case "pending":

@@ -1,17 +1,16 @@
-// Broken promises of the code. What the network, a disk or a peer may do is never one of them.
+// Errors for violated invariants. Expected network, disk and peer failures never raise them.
 
 /**
- * Thrown where something happened that cannot happen in a correct cluster: a bug here, in the layer
- * that drives the core, or lost acknowledged data. The node must stop; it is not to be caught and
- * carried on from.
+ * Thrown for a state that is impossible in a correct cluster. The cause is a bug in the core or its driver, or
+ * the loss of acknowledged data. The node must stop, so do not catch this error and continue.
  */
 export class InvariantViolation extends Error {
   override readonly name: string = "InvariantViolation";
 }
 
 /**
- * The leader counts on entries that this server had acknowledged, and its log does not have them: an older
- * copy of its disk was put back, or another process has answered in its name.
+ * The log lacks entries that this server acknowledged to the leader. Either an older copy of its disk was
+ * restored, or another process responded with its ID.
  */
 export class LogWentBack extends InvariantViolation {
   override readonly name = "LogWentBack";
@@ -29,7 +28,7 @@ export class LogWentBack extends InvariantViolation {
   }
 }
 
-/** Throws an {@link InvariantViolation} unless `condition` holds; stays on in production. */
+/** Throws an {@link InvariantViolation} unless `condition` holds. Also enabled in production. */
 export function invariant(condition: boolean, what: string): asserts condition {
   if (!condition) throw new InvariantViolation(what);
 }

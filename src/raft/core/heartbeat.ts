@@ -1,5 +1,5 @@
-// A leader's sign of life and its answer (§3.4): keeps followers from campaigning, tells what is
-// committed, carries read rounds, and finds followers that lost what was sent to them.
+// Heartbeats and their responses (§3.4). They prevent elections, carry the commit index and read rounds, and
+// detect lost appends.
 import { invariant, LogWentBack } from "./errors.js";
 import { hearFromLeader } from "./leader-contact.js";
 import { progressOf } from "./leader-log.js";
@@ -9,7 +9,7 @@ import { willingness } from "./willingness.js";
 import type { Heartbeat, HeartbeatResponse } from "./message.js";
 import type { RaftState } from "./state.js";
 
-/** To every follower and learner. */
+/** Sends a heartbeat to every follower and learner. */
 export function broadcastHeartbeat(state: RaftState): void {
   const { leadership, log } = state;
   invariant(leadership !== undefined, "only a leader sends heartbeats");
@@ -43,7 +43,7 @@ export function handleHeartbeat(state: RaftState, message: Heartbeat): void {
   });
 }
 
-/** The caller confirms reads afterwards. */
+/** Updates the follower's progress. The caller confirms pending reads afterwards. */
 export function handleHeartbeatResponse(state: RaftState, message: HeartbeatResponse): void {
   const { leadership, log } = state;
   const progress = progressOf(state, message);
@@ -53,7 +53,8 @@ export function handleHeartbeatResponse(state: RaftState, message: HeartbeatResp
   progress.ackedRound = Math.max(progress.ackedRound, message.readRound);
   switch (progress.state) {
     case "probe":
-      // Answers, but not the probe: that one was lost, or it is a new start of this server.
+      // The follower is alive but has not responded to the probe. The probe was lost or the follower restarted,
+      // so allow another.
       progress.probeSent = false;
       break;
     case "replicate":

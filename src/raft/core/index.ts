@@ -1,4 +1,4 @@
-// The surface of the core.
+// The public API of the Raft core.
 export * from "./errors.js";
 export type * from "./raft-event.js";
 export { decodeMembership, emptyMembership, encodeMembership, memberOf } from "./membership.js";

@@ -1,9 +1,9 @@
-// Append messages on their way to one follower, bounded in number and bytes (§10.2.2).
+// Tracks the append messages in flight to one follower, limited by count and bytes (§10.2.2).
 import { invariant } from "./errors.js";
 import type { LogIndex } from "./types.js";
 
 interface InflightMessage {
-  /** Of the last entry in it; ascending through the window. */
+  /** Index of the message's last entry. Increases through the window. */
   readonly lastIndex: LogIndex;
   readonly bytes: number;
 }
@@ -27,7 +27,9 @@ export class InflightWindow {
     return this.#bytes;
   }
 
-  /** One message may pass the limit in bytes, else an entry larger than it could never be sent. */
+  /**
+   * The last message may exceed the byte limit. Otherwise an entry larger than the limit could never be sent.
+   */
   isFull(): boolean {
     return this.#messages.length >= this.#maxMessages || this.#bytes >= this.#maxBytes;
   }

@@ -1,10 +1,10 @@
-// A follower and its leader: what hearing from it means, and how long a server stands by it.
+// Tracks a follower's contact with its leader, and implements leader stickiness (§4.2.3).
 import { invariant } from "./errors.js";
 import { becomeFollower, hastenElections, resetElectionTimer } from "./roles.js";
 import type { RaftState } from "./state.js";
 import type { NodeId } from "./types.js";
 
-/** A message that only the leader of the own term sends has come in from `leader`. */
+/** Records a message from `leader`, the leader of the current term. */
 export function hearFromLeader(state: RaftState, leader: NodeId): void {
   invariant(state.role !== "leader", `two leaders in term ${state.term}: ${state.id}, ${leader}`);
   invariant(
@@ -14,7 +14,7 @@ export function hearFromLeader(state: RaftState, leader: NodeId): void {
   if (state.role !== "follower" || state.leader === undefined) {
     becomeFollower(state, state.term, leader);
   } else if (state.hastenedElections > 0) {
-    // It was said to be gone, and lives.
+    // The leader was reported gone but is alive.
     state.hastenedElections = 0;
     resetElectionTimer(state);
   }
@@ -23,9 +23,9 @@ export function hearFromLeader(state: RaftState, leader: NodeId): void {
 }
 
 /**
- * Leads, or heard from a leader within the minimum election timeout: stands by it, so that a server
- * that was removed or cut off cannot disturb the cluster (§4.2.3). A leader without a quorum steps
- * down and falls silent, so that nobody stands by it for long.
+ * Leader stickiness (§4.2.3): whether this server is the leader or heard from one within the minimum election
+ * timeout. If so, it does not let a removed or partitioned server disrupt the cluster. A leader without a
+ * quorum steps down and stops sending heartbeats, so stickiness soon expires.
  */
 export function standsByLeader(state: RaftState): boolean {
   if (!state.config.checkQuorum && !state.config.preVote) return false;
@@ -34,10 +34,12 @@ export function standsByLeader(state: RaftState): boolean {
 }
 
 /**
- * The transport says that the process of `peer` has ended. Of the leader: this server no longer
- * stands by it, and campaigns as soon as the next heartbeat is overdue. Where only the way to the
- * leader is broken, the heartbeat comes, and all is as before; where nothing of the leader comes in
- * either, servers that hear it refuse the pre-vote. Without pre-vote a campaign would depose it.
+ * Handles the transport's report that the process of `peer` has exited. If it was the leader, this server drops
+ * leader stickiness and campaigns as soon as the next heartbeat is overdue.
+ *
+ * A false report is harmless. If only the outbound link is broken, the next heartbeat cancels the campaign. If
+ * both directions are broken, servers that still hear the leader reject the pre-vote. Without pre-vote the
+ * campaign would depose the leader, so the report is ignored.
  */
 export function noteGone(state: RaftState, peer: NodeId): void {
   if (!state.config.preVote || state.role !== "follower" || state.leader !== peer) return;

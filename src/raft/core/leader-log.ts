@@ -1,4 +1,4 @@
-// How a leader's log grows: entries are appended, and the configuration in force follows them.
+// Appends entries to the leader's log, and keeps the tracked peers in line with the latest configuration.
 import { invariant } from "./errors.js";
 import { memberIds } from "./membership.js";
 import { Progress } from "./progress.js";
@@ -7,7 +7,7 @@ import type { Message } from "./message.js";
 import type { Leadership, RaftState } from "./state.js";
 import type { Entry, EntryKind, LogIndex } from "./types.js";
 
-/** Appends entries of the own term; they are sent and written with the next `Ready`. */
+/** Appends entries in the current term. They are sent and written with the next `Ready`. */
 export function appendAsLeader(
   state: RaftState,
   kind: EntryKind,
@@ -31,21 +31,21 @@ export function appendAsLeader(
   return entries;
 }
 
-/** Tracks the members that a new leader finds. */
+/** Initializes a new leader's progress for every other member. */
 export function trackMembers(state: RaftState, leadership: Leadership): void {
   for (const id of memberIds(state.memberships.current.membership)) {
     if (id !== state.id) leadership.peers.set(id, newProgress(state, undefined));
   }
 }
 
-/** Tracks whom the configuration in force has added; ones that it removed depart. */
+/** Starts tracking added members and marks removed ones as departing. */
 function followMembership(state: RaftState, leadership: Leadership): void {
   const { index, membership } = state.memberships.current;
   const ids = memberIds(membership);
   for (const id of ids) {
     if (id === state.id) continue;
     const known = leadership.peers.get(id);
-    // One that was removed and comes back may have lost its log meanwhile: nothing is known of it.
+    // A member that was removed and added again may have lost its log, so its progress is reset.
     const isNew = known === undefined || known.departsAt !== undefined;
     if (!isNew) continue;
     const progress = newProgress(state, index);
@@ -57,7 +57,7 @@ function followMembership(state: RaftState, leadership: Leadership): void {
   }
 }
 
-/** Of whom an answer comes from; undefined where it is of a membership that has ended. */
+/** Returns the progress of a response's sender. Undefined if the response predates the sender's removal. */
 export function progressOf(
   { leadership }: RaftState,
   { from, admittedAt }: Pick<Message, "from" | "admittedAt">,
@@ -66,7 +66,7 @@ export function progressOf(
   return progress?.admittedAt === admittedAt ? progress : undefined;
 }
 
-/** Nothing is known of it: probing starts at the log's end. */
+/** Progress for a peer whose log is unknown. Probing starts at the end of the leader's log. */
 function newProgress(state: RaftState, admittedAt: LogIndex | undefined): Progress {
   const { maxInflightMessages, maxInflightBytes } = state.config;
   const next: LogIndex = logIndex(state.log.lastIndex + 1);

@@ -1,5 +1,5 @@
-// Handing leadership over (§3.10): the target is brought up to date, then told to campaign at once;
-// no proposals meanwhile, and for one election timeout at most.
+// Leadership transfer (§3.10). The leader brings the target up to date, then sends it TimeoutNow. Proposals are
+// rejected during the transfer, which lasts at most one election timeout.
 import { isJoint } from "./membership.js";
 import { willingness } from "./willingness.js";
 import type { Progress } from "./progress.js";
@@ -7,7 +7,7 @@ import type { Rejected, TransferRejection, TransferResult } from "./results.js";
 import type { Leadership, RaftState } from "./state.js";
 import type { NodeId } from "./types.js";
 
-/** Begins a transfer, to the voter whose log is furthest where none is named. */
+/** Starts a transfer. The default target is the most up-to-date voter. */
 export function transferLeadership(state: RaftState, named: NodeId | undefined): TransferResult {
   const { leadership } = state;
   const refuse = (reason: TransferRejection): Rejected<TransferRejection> => ({
@@ -28,7 +28,7 @@ export function transferLeadership(state: RaftState, named: NodeId | undefined):
   return { kind: "started", to };
 }
 
-/** The target has caught up: it campaigns with the whole log. */
+/** Sends TimeoutNow once the target has the whole log. */
 export function maybeSendTimeoutNow(state: RaftState): void {
   const { leadership, log } = state;
   const transfer = leadership?.transfer;
@@ -39,7 +39,7 @@ export function maybeSendTimeoutNow(state: RaftState): void {
   state.outbox.send({ kind: "timeout-now", from: state.id, to, term: state.term });
 }
 
-/** Gives a transfer up that takes longer than an election timeout, or whose target was removed. */
+/** Aborts the transfer after an election timeout, or if its target was removed. */
 export function tickTransfer(state: RaftState): void {
   const { leadership } = state;
   const transfer = leadership?.transfer;
@@ -51,8 +51,8 @@ export function tickTransfer(state: RaftState): void {
 }
 
 /**
- * Hands over to a more willing voter that has everything committed. The caller has just heard from
- * a quorum.
+ * Transfers leadership to a higher-priority voter that has all committed entries. The caller has just heard
+ * from a quorum.
  */
 export function maybeHandOver(state: RaftState): void {
   const { leadership, log, memberships } = state;
@@ -85,7 +85,7 @@ function isBetter(a: Progress, b: Progress): boolean {
   return a.recentActive === b.recentActive ? a.match > b.match : a.recentActive;
 }
 
-/** Votes, and still will when a joint configuration is left. */
+/** Whether `id` is a voter and remains one after any joint configuration ends. */
 function isFutureVoter(state: RaftState, id: NodeId): boolean {
   return state.memberships.current.quorum.incoming.includes(id);
 }

@@ -1,14 +1,14 @@
-// The end of the log in memory: entries that are not yet on disk, and some that are and will be
-// needed soon. Appending costs only what is appended.
+// The in-memory tail of the log. It holds entries that are not yet on disk, and persisted ones that will be
+// needed soon. The cost of an append does not depend on the tail's length.
 import { invariant } from "./errors.js";
 import { logIndex, term } from "./types.js";
 import type { Entry, LogIndex, Term } from "./types.js";
 
-/** What an entry costs beside its data, on the wire and in memory, about. */
+/** Approximate size of an entry excluding its data, on the wire and in memory. */
 const ENTRY_OVERHEAD_BYTES = 32;
-/** Dropped slots at the array's head, at which it is compacted. */
+/** Minimum number of dropped slots before the array is compacted. */
 const COMPACT_SLOTS = 1024;
-/** Stands in a dropped slot, so that the entry is let go of at once and not when the array is cut. */
+/** Fills a dropped slot so that its entry can be garbage collected before the array is compacted. */
 const DROPPED: Entry = { index: logIndex(0), term: term(0), kind: "noop", data: new Uint8Array() };
 
 /** Size of an entry as all limits count it. */
@@ -16,7 +16,7 @@ export function entryBytes(entry: Entry): number {
   return entry.data.byteLength + ENTRY_OVERHEAD_BYTES;
 }
 
-/** The first of `entries` and as many more as `maxBytes` allow. */
+/** Returns the longest prefix of `entries` that fits in `maxBytes`, but at least one entry. */
 export function limitBytes(entries: readonly Entry[], maxBytes: number): readonly Entry[] {
   let bytes = 0;
   for (const [position, entry] of entries.entries()) {
@@ -37,12 +37,12 @@ export class LogTail {
     this.#firstIndex = firstIndex;
   }
 
-  /** Of the oldest entry held, or where the next one goes. */
+  /** Index of the oldest entry, or of the next entry if the tail is empty. */
   get firstIndex(): LogIndex {
     return this.#firstIndex;
   }
 
-  /** firstIndex - 1 where empty. */
+  /** firstIndex - 1 if the tail is empty. */
   get lastIndex(): LogIndex {
     return logIndex(this.#firstIndex + this.#slots.length - this.#dead - 1);
   }
@@ -59,13 +59,13 @@ export class LogTail {
     return this.at(index)?.term;
   }
 
-  /** Entries of [from, to). */
+  /** Returns the entries in [from, to). */
   slice(from: LogIndex, to: LogIndex): Entry[] {
     invariant(from >= this.#firstIndex, "the tail was asked for entries before it");
     return this.#slots.slice(this.#slot(from), this.#slot(to));
   }
 
-  /** The first of them and as many more as `maxBytes` allow. */
+  /** Like `slice`, but limited to `maxBytes`. The first entry is always included. */
   sliceLimited(from: LogIndex, to: LogIndex, maxBytes: number): Entry[] {
     invariant(from >= this.#firstIndex, "the tail was asked for entries before it");
     const limited: Entry[] = [];
@@ -86,7 +86,7 @@ export class LogTail {
     this.#bytes += entryBytes(entry);
   }
 
-  /** Drops entries at `index` and after; what is before the tail is the caller's. */
+  /** Drops the entries from `index` onward. The caller handles entries that precede the tail. */
   truncateFrom(index: LogIndex): void {
     if (index <= this.#firstIndex) {
       this.reset(index);
@@ -109,7 +109,7 @@ export class LogTail {
     }
   }
 
-  /** Empties it; the next entry goes to `nextIndex`. */
+  /** Empties the tail. The next entry gets `nextIndex`. */
   reset(nextIndex: LogIndex): void {
     this.#slots = [];
     this.#dead = 0;

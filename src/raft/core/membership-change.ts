@@ -1,5 +1,5 @@
-// Changes of the configuration (chapter 4): one at a time, by joint consensus where voters change,
-// left by the leader itself as soon as the joint configuration is committed.
+// Cluster membership changes (chapter 4). One change runs at a time. Changes to the voters use joint consensus,
+// and the leader leaves the joint configuration as soon as it commits.
 import { invariant } from "./errors.js";
 import { appendAsLeader } from "./leader-log.js";
 import { encodeMembership, has, isJoint, isVoter } from "./membership.js";
@@ -14,7 +14,7 @@ import type {
 import type { RaftState } from "./state.js";
 import type { Entry, Member, Membership, NodeId } from "./types.js";
 
-/** Proposes several changes as one. */
+/** Proposes several changes as one atomic configuration change. */
 export function proposeMembership(
   state: RaftState,
   changes: readonly MemberChange[],
@@ -27,7 +27,7 @@ export function proposeMembership(
   });
   if (leadership === undefined) return refuse("not-leader");
   if (leadership.transfer !== undefined) return refuse("transferring");
-  // Else a predecessor's change could come back and overlap with this one.
+  // Otherwise an uncommitted change from a previous leader could reappear and overlap with this one.
   if (log.commit < leadership.termStart) return refuse("term-not-committed");
   const { index, membership } = memberships.current;
   if (index > log.commit || isJoint(membership)) return refuse("change-in-progress");
@@ -37,10 +37,7 @@ export function proposeMembership(
   return { kind: "accepted", index: entry.index, term: entry.term };
 }
 
-/**
- * What the configuration becomes: joint where the set of voters changes, else the new one at once.
- * `from` is not joint.
- */
+/** Applies `changes` to `from`, which must not be joint. The result is joint if the set of voters changes. */
 export function changeMembership(
   from: Membership,
   changes: readonly MemberChange[],
@@ -93,7 +90,10 @@ export function leaveJoint(joint: Membership): Membership {
   };
 }
 
-/** Something was committed: leaves a joint configuration, or this server if it was removed. */
+/**
+ * Runs after a commit. Leaves a committed joint configuration, or steps down if this leader is no longer a
+ * voter.
+ */
 export function maybeAdvanceMembership(state: RaftState): void {
   const { index, membership } = state.memberships.current;
   if (index > state.log.commit) return;
@@ -104,7 +104,10 @@ export function maybeAdvanceMembership(state: RaftState): void {
   }
 }
 
-/** In force from here on; reads may be waiting for servers that count no longer. */
+/**
+ * Appends a configuration, which takes effect immediately. The quorum changes, so pending reads are checked
+ * again.
+ */
 function enter(state: RaftState, membership: Membership): Entry {
   const [entry] = appendAsLeader(state, "membership", [encodeMembership(membership)]);
   invariant(entry !== undefined, "one entry was appended");
@@ -112,7 +115,10 @@ function enter(state: RaftState, membership: Membership): Entry {
   return entry;
 }
 
-/** It led until its removal was committed (§4.2.2); the best follower campaigns at once. */
+/**
+ * Steps down once the leader's removal has committed (§4.2.2). An up-to-date voter is told to campaign
+ * immediately.
+ */
 function stepDownRemoved(state: RaftState): void {
   const { leadership, log, memberships } = state;
   invariant(leadership !== undefined, "only a leader steps down");
@@ -127,8 +133,8 @@ function stepDownRemoved(state: RaftState): void {
 }
 
 /**
- * Stops tracking removed servers that can know of it. One that does not answer is left to find out
- * by itself: nobody votes for it.
+ * Stops tracking a removed server once it has been told of its removal, or after two election timeouts. A
+ * server that never learns of it cannot win any votes.
  */
 export function tickDeparted(state: RaftState): void {
   const { leadership, log, config } = state;

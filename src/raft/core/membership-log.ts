@@ -1,5 +1,5 @@
-// The configurations that the log holds. The last one is in force, committed or not (§4.1), and the
-// one before it comes back when its entry is dropped.
+// Tracks the configurations in the log. The latest is in effect whether or not it is committed (§4.1). If its
+// entry is truncated, the previous one takes effect again.
 import { invariant } from "./errors.js";
 import { decodeMembership } from "./membership.js";
 import { logIndex } from "./types.js";
@@ -8,13 +8,13 @@ import type { Quorum } from "./quorum/joint.js";
 import type { Entry, LogIndex, Membership, SnapshotMeta } from "./types.js";
 
 export interface MembershipRecord {
-  /** Of its entry; of the snapshot, or 0, for the oldest. */
+  /** Index of the configuration's entry. For the oldest record, the snapshot's index or 0. */
   readonly index: LogIndex;
   readonly membership: Membership;
   readonly quorum: Quorum;
 }
 
-/** Read at once while scanning the log at a start. */
+/** Size of each read when scanning the log at startup. */
 const SCAN_BYTES = 4 * 1024 * 1024;
 
 export class MembershipLog {
@@ -25,7 +25,7 @@ export class MembershipLog {
     this.#records = [record(index, base)];
   }
 
-  /** Finds what a log on disk holds, after the snapshot's configuration or the bootstrap one. */
+  /** Loads the configurations in the log, starting from the snapshot's or the bootstrap configuration. */
   static scan(log: RaftLog, bootstrap: Membership): MembershipLog {
     const snapshot = log.snapshot();
     const memberships = new MembershipLog(
@@ -44,24 +44,24 @@ export class MembershipLog {
     return memberships;
   }
 
-  /** In force. */
+  /** The configuration in effect. */
   get current(): MembershipRecord {
     const last = this.#records.at(-1);
     invariant(last !== undefined, "there is always a configuration");
     return last;
   }
 
-  /** In force before `current`, where that one's entry may still be dropped. */
+  /** The configuration before `current`. It is needed while the entry of `current` can still be truncated. */
   get previous(): MembershipRecord | undefined {
     return this.#records.at(-2);
   }
 
-  /** Undefined for an index before the oldest one that is known. */
+  /** The configuration in effect at `index`. Undefined if `index` precedes the oldest record. */
   at(index: LogIndex): Membership | undefined {
     return this.#records.findLast((each) => each.index <= index)?.membership;
   }
 
-  /** Takes note of the configurations among appended entries. True where there is one. */
+  /** Records the configurations among appended entries. Returns whether there were any. */
   append(entries: readonly Entry[]): boolean {
     let found = false;
     for (const entry of entries) {
@@ -73,14 +73,14 @@ export class MembershipLog {
     return found;
   }
 
-  /** Entries at `index` and after were dropped. True where that changed the configuration. */
+  /** Drops the configurations from `index` onward. Returns whether the current one changed. */
   truncateFrom(index: LogIndex): boolean {
     if (this.current.index < index) return false;
     this.#records = this.#records.filter((each) => each.index < index);
     return true;
   }
 
-  /** Forgets what was superseded at or before a compacted index. */
+  /** Drops the configurations that were superseded at or before the compacted index. */
   compactTo(index: LogIndex): void {
     const base = this.#records.findLastIndex((each) => each.index <= index);
     if (base > 0) this.#records = this.#records.slice(base);

@@ -1,9 +1,9 @@
-// What a configuration says: who votes, who learns, and how it is written into an entry.
+// Queries on a configuration's voters and learners, and its encoding as a log entry.
 import { InvariantViolation } from "./errors.js";
 import { nodeId } from "./types.js";
 import type { Member, Membership, NodeId } from "./types.js";
 
-/** A server that joins knows nobody yet. */
+/** The initial configuration of a joining server. */
 export const emptyMembership: Membership = {
   voters: [],
   outgoing: [],
@@ -11,17 +11,17 @@ export const emptyMembership: Membership = {
   learnersNext: [],
 };
 
-/** Joint while the old voters still have their say (§4.3). */
+/** Whether the old voters still form a quorum of their own (§4.3). */
 export function isJoint(membership: Membership): boolean {
   return membership.outgoing.length > 0;
 }
 
-/** Counts in a quorum, incoming or outgoing. */
+/** Whether `id` is an incoming or outgoing voter. */
 export function isVoter(membership: Membership, id: NodeId): boolean {
   return has(membership.voters, id) || has(membership.outgoing, id);
 }
 
-/** Every server that receives the log, each once. */
+/** The IDs of all servers that receive the log. */
 export function memberIds(membership: Membership): ReadonlySet<NodeId> {
   const ids = new Set<NodeId>();
   for (const list of [membership.voters, membership.outgoing, membership.learners]) {
@@ -30,7 +30,7 @@ export function memberIds(membership: Membership): ReadonlySet<NodeId> {
   return ids;
 }
 
-/** Every server that has a vote, incoming or outgoing, each once. */
+/** The IDs of all incoming and outgoing voters. */
 export function voterIds(membership: Membership): ReadonlySet<NodeId> {
   return new Set([...membership.voters, ...membership.outgoing].map((member) => member.id));
 }
@@ -39,14 +39,14 @@ export function has(members: readonly Member[], id: NodeId): boolean {
   return members.some((member) => member.id === id);
 }
 
-/** A member of which 0 is left out, as it is nowhere written. */
+/** Creates a member. An incarnation of 0 is omitted, as it is in the encoding. */
 export function memberOf(id: NodeId, address: string, incarnation: number): Member {
   return incarnation === 0 ? { id, address } : { id, address, incarnation };
 }
 
 const ENCODING_VERSION = 1;
 
-/** The data of a membership entry: JSON, the same bytes for the same configuration. */
+/** Encodes a configuration as deterministic JSON for a membership entry. */
 export function encodeMembership(membership: Membership): Uint8Array {
   const lists = (members: readonly Member[]) =>
     members.map(({ id, address, incarnation = 0 }) =>

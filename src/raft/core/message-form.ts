@@ -1,16 +1,19 @@
-// What no server sends, whatever its state: looked for before a message reaches the core, which stops where
-// a promise of the protocol is broken. Garbage of one peer must not stop another.
+// Validates messages before they reach the core. The core stops on a protocol violation, so a malformed message
+// from one peer must not reach it.
 import { InvariantViolation } from "./errors.js";
 import { decodeMembership } from "./membership.js";
 import type { Message, SnapshotChunk } from "./message.js";
 import { MAX_LEADERSHIP_PRIORITY } from "./options.js";
 import type { Entry, LogIndex, Membership, Term } from "./types.js";
 
-/** Terms and indexes count from there on for longer than anything runs, and are exact numbers still. */
+/**
+ * Maximum term or index. It leaves enough headroom that incrementing never exceeds the safe integer range in
+ * practice.
+ */
 const MAX_COUNT = 2 ** 48;
 const MAX_CHECKSUM = 2 ** 32 - 1;
 
-/** What is wrong with a message by itself, in words; undefined where a server may have sent it. */
+/** Describes why a message is malformed. Undefined if a correct server could have sent it. */
 export function flawOf(message: Message): string | undefined {
   const { term, admittedAt = 0 } = message;
   if (!isCount(term)) return `term ${term}`;
@@ -61,7 +64,7 @@ export function flawOf(message: Message): string | undefined {
   }
 }
 
-/** An entry of a log, or the place before the first one. */
+/** Validates a log position: an entry, or index 0 with term 0. */
 function flawOfPlace(index: LogIndex, entryTerm: Term, term: Term): string | undefined {
   const isPlace = isCount(index) && entryTerm >= 0 && entryTerm <= term;
   return isPlace && (index === 0) === (entryTerm === 0)
@@ -123,7 +126,7 @@ function flawOfChunk({ meta, offset, data, done, term }: SnapshotChunk): string 
   return flawOfPlace(index, meta.term, term) ?? flawOfMembership(membership);
 }
 
-/** A term or an index that a server may have reached. */
+/** Whether `value` is a valid term or index. */
 export function isCount(value: number): boolean {
   return Number.isInteger(value) && value >= 0 && value <= MAX_COUNT;
 }

@@ -1,26 +1,27 @@
-// What servers say to each other. One union, so that a switch over it is checked for completeness.
+// The messages that Raft servers exchange. They form one union so that switches can be checked for
+// exhaustiveness.
 import type { Entry, LogIndex, NodeId, SnapshotMeta, Term } from "./types.js";
 
 interface Envelope {
   readonly from: NodeId;
   readonly to: NodeId;
-  /** Sender's term; for a pre-vote request the term that it would campaign in (§9.6). */
+  /** The sender's term. In a pre-vote request, the term that it would campaign in (§9.6). */
   readonly term: Term;
   /**
-   * A leader's append, heartbeat or chunk: index of the configuration that added the receiver while it
-   * led this term; undefined for who was a member before. Its answer brings it back, and counts for
-   * that membership alone: a server that was removed and added again is a new one.
+   * Set on a leader's append, heartbeat or snapshot chunk, and echoed in the response. It is the index of the
+   * configuration that added the receiver in this term, or undefined if the receiver was already a member. The
+   * leader uses it to ignore responses from before a server was removed and added again.
    */
   readonly admittedAt?: LogIndex | undefined;
 }
 
-/** RequestVote (§3.4), and its trial run, the pre-vote (§9.6). */
+/** RequestVote (§3.4) or a pre-vote request (§9.6). */
 export interface VoteRequest extends Envelope {
   readonly kind: "vote-request";
   readonly preVote: boolean;
   readonly lastLogIndex: LogIndex;
   readonly lastLogTerm: Term;
-  /** The old leader asked for this election, so that voters need not stand by it (§3.10, §4.2.3). */
+  /** The leader requested this election, so voters bypass leader stickiness (§3.10, §4.2.3). */
   readonly transfer: boolean;
 }
 
@@ -28,11 +29,17 @@ export interface VoteResponse extends Envelope {
   readonly kind: "vote-response";
   readonly preVote: boolean;
   readonly granted: boolean;
-  /** Refused, since the own log is more complete: the candidate may ask for what it lacks. */
+  /**
+   * The vote was rejected because the voter's log is more up to date, and the candidate may fetch the missing
+   * entries.
+   */
   readonly offersLog: boolean;
 }
 
-/** A candidate that was refused for its log asks the voter for what follows an entry of its own. */
+/**
+ * Asks a voter for the entries after a position in the candidate's log. Sent after a rejection for an outdated
+ * log.
+ */
 export interface CatchUpRequest extends Envelope {
   readonly kind: "catch-up-request";
   readonly prevLogIndex: LogIndex;
@@ -41,18 +48,21 @@ export interface CatchUpRequest extends Envelope {
 
 export interface CatchUpResponse extends Envelope {
   readonly kind: "catch-up-response";
-  /** As asked for. */
+  /** Echoed from the request. */
   readonly prevLogIndex: LogIndex;
   readonly prevLogTerm: Term;
   readonly result:
-    /** What follows, as far as one message may hold it. */
+    /** The following entries, as many as fit in one message. */
     | { readonly kind: "entries"; readonly entries: readonly Entry[] }
-    /** No such entry: the voter's last one whose term is at most that (fast back-up, §3.5). */
+    /**
+     * The voter lacks that entry. The hint is its last entry with a term of at most prevLogTerm (fast
+     * backtracking, §3.5).
+     */
     | { readonly kind: "conflict"; readonly hintIndex: LogIndex; readonly hintTerm: Term }
     | { readonly kind: "compacted" };
 }
 
-/** AppendEntries (§3.5) with at least the log position to match. */
+/** AppendEntries (§3.5). `entries` may be empty. */
 export interface AppendRequest extends Envelope {
   readonly kind: "append-request";
   readonly prevLogIndex: LogIndex;
@@ -67,21 +77,23 @@ export interface AppendResponse extends Envelope {
     | { readonly success: true; readonly matchIndex: LogIndex }
     | {
         readonly success: false;
-        /** prevLogIndex of the request that was refused: tells a stale refusal from a new one. */
+        /** The prevLogIndex of the rejected request. The leader uses it to detect stale rejections. */
         readonly rejectedIndex: LogIndex;
         /**
-         * Where the leader should look next: the follower's last entry whose term is at most
-         * prevLogTerm, and that term (fast back-up, §3.5).
+         * Where the leader should probe next: the follower's last entry with a term of at most prevLogTerm
+         * (fast backtracking, §3.5).
          */
         readonly hintIndex: LogIndex;
         readonly hintTerm: Term;
       };
 }
 
-/** A leader's sign of life; carries the context of reads that wait for a quorum (§6.4). */
+/** A leader's heartbeat. It also confirms leadership for pending reads (§6.4). */
 export interface Heartbeat extends Envelope {
   readonly kind: "heartbeat";
-  /** min(match index of the receiver, the leader's commit): never past what it surely has. */
+  /**
+   * min(receiver's match index, leader's commit index), so it never exceeds what the receiver is known to have.
+   */
   readonly commit: LogIndex;
   /** Number of the latest read round; 0 for none. */
   readonly readRound: number;
@@ -90,11 +102,13 @@ export interface Heartbeat extends Envelope {
 export interface HeartbeatResponse extends Envelope {
   readonly kind: "heartbeat-response";
   readonly readRound: number;
-  /** The sender's willingness to lead, 0 to 10: a leader hands over to a more willing follower. */
+  /**
+   * The sender's leadership priority, 0 to 10. A leader transfers leadership to a follower with a higher one.
+   */
   readonly leadershipPriority: number;
 }
 
-/** InstallSnapshot (figure 5.3), one chunk of it. */
+/** One chunk of InstallSnapshot (figure 5.3). */
 export interface SnapshotChunk extends Envelope {
   readonly kind: "snapshot-chunk";
   readonly meta: SnapshotMeta;
@@ -103,19 +117,19 @@ export interface SnapshotChunk extends Envelope {
   readonly done: boolean;
 }
 
-/** How far a snapshot has been received: the leader goes on at `nextOffset`. */
+/** Reports the progress of a snapshot transfer. The leader continues at `nextOffset`. */
 export interface SnapshotResponse extends Envelope {
   readonly kind: "snapshot-response";
   readonly index: LogIndex;
   readonly result:
     | { readonly kind: "progress"; readonly nextOffset: number }
-    /** On disk whole and checked, or not needed: the log reaches `matchIndex`. */
+    /** The snapshot is verified and on disk, or was not needed. The log matches up to `matchIndex`. */
     | { readonly kind: "installed"; readonly matchIndex: LogIndex }
-    /** The content did not match its checksum: start again at 0. */
+    /** The checksum did not match. The leader restarts at offset 0. */
     | { readonly kind: "corrupt" };
 }
 
-/** Tells a voter to campaign at once (§3.10). */
+/** Tells a voter to campaign immediately (§3.10). */
 export interface TimeoutNow extends Envelope {
   readonly kind: "timeout-now";
 }
@@ -129,7 +143,7 @@ export interface ReadIndexRequest extends Envelope {
 export interface ReadIndexResponse extends Envelope {
   readonly kind: "read-index-response";
   readonly requestId: number;
-  /** Undefined where the receiver of the request does not lead. */
+  /** Undefined if the responder is not the leader. */
   readonly readIndex: LogIndex | undefined;
 }
 

@@ -1,4 +1,4 @@
-// What the core is given: its options with their defaults, and the reader of what is on disk.
+// The core's options, their defaults and the interface for reading the log on disk.
 import { invariant } from "./errors.js";
 import type {
   Entry,
@@ -11,21 +11,21 @@ import type {
 } from "./types.js";
 
 /**
- * What the core reads, synchronously, of what is on disk. It never asks for an entry that was not
- * reported as persisted, nor for one that a write under way is about to replace.
+ * The core's synchronous view of the disk. The core reads only entries that were reported as persisted, and
+ * never one that a write in flight will replace.
  */
 export interface LogReader {
-  /** Oldest entry that can be read; one past the snapshot (or 1) where the log is empty. */
+  /** Index of the oldest readable entry. If the log is empty, the snapshot's index plus 1, or 1. */
   firstIndex(): LogIndex;
-  /** Newest entry on disk; the snapshot's index (or 0) where the log is empty. */
+  /** Index of the newest entry on disk. If the log is empty, the snapshot's index or 0. */
   lastIndex(): LogIndex;
-  /** Undefined where compacted or out of range; known for the entry just before `firstIndex()`. */
+  /** Undefined if the entry is compacted or out of range. Defined for the entry just before `firstIndex()`. */
   term(index: LogIndex): Term | undefined;
-  /** Entries of [from, to), at least one if there is any, about `maxBytes` of them at most. */
+  /** Returns entries in [from, to), up to about `maxBytes`. Returns at least one if the range is not empty. */
   entries(from: LogIndex, to: LogIndex, maxBytes: number): readonly Entry[];
   /** Newest snapshot on disk. */
   snapshot(): SnapshotMeta | undefined;
-  /** Undefined where that snapshot was replaced meanwhile. Empty past its end. */
+  /** Undefined if the snapshot has been replaced. Empty if `offset` is past its end. */
   snapshotChunk(meta: SnapshotMeta, offset: number, maxBytes: number): Uint8Array | undefined;
 }
 
@@ -34,36 +34,39 @@ export interface RaftCoreOptions {
   readonly log: LogReader;
   readonly hardState: HardState;
   /**
-   * The configuration before the first entry of the log, used where there is no snapshot: what the
-   * cluster was bootstrapped with, or `emptyMembership` for a server that joins or whose log holds
-   * its configuration as an entry. Configurations in the log are found by scanning it.
+   * The configuration before the first log entry, used if there is no snapshot. Pass the bootstrap
+   * configuration, or `emptyMembership` if the server is joining or its log holds the configuration. The core
+   * finds later configurations by scanning the log.
    */
   readonly membership: Membership;
-  /** What the state machine has applied (its snapshot, at least): entries after it are handed out. */
+  /**
+   * The state machine's last applied index, at least that of the snapshot. The core delivers the entries after
+   * it.
+   */
   readonly applied: LogIndex;
   /** Uniform in [0, 1), seeded by the caller. */
   readonly random: () => number;
-  /** Minimum election timeout; each is drawn from [n, 2n). Default 10. */
+  /** Minimum election timeout. Each timeout is drawn at random from [n, 2n). Default 10. */
   readonly electionTicks?: number;
   /** Default 1. */
   readonly heartbeatTicks?: number;
-  /** Of the payload of one append message. Default 256 KiB. */
+  /** Maximum payload of one append message. Default 256 KiB. */
   readonly maxEntriesBytes?: number;
-  /** Append messages on their way to one follower. Default 64. */
+  /** Maximum append messages in flight to one follower. Default 64. */
   readonly maxInflightMessages?: number;
-  /** Bytes on their way to one follower. Default 4 MiB. */
+  /** Maximum bytes in flight to one follower. Default 4 MiB. */
   readonly maxInflightBytes?: number;
-  /** Proposals of this leader that wait for their commit; above, they are refused. Default 32 MiB. */
+  /** Maximum size of the leader's uncommitted proposals. Further proposals are rejected. Default 32 MiB. */
   readonly maxUncommittedBytes?: number;
-  /** Committed entries handed out and not yet reported as applied. Default 4 MiB. */
+  /** Maximum size of committed entries delivered but not yet reported as applied. Default 4 MiB. */
   readonly maxApplyingBytes?: number;
   /** Default 256 KiB. */
   readonly snapshotChunkBytes?: number;
-  /** Reads that wait for their read index. Default 16384. */
+  /** Maximum reads waiting for a read index. Default 16384. */
   readonly maxPendingReads?: number;
   /**
-   * Willingness to lead, 0 to 10, default 10. A server waits longer before it campaigns the lower
-   * it is, and a leader hands over to a follower of a higher one that has caught up.
+   * 0 to 10, default 10. A server with a lower priority waits longer before it campaigns. A leader transfers
+   * leadership to an up-to-date follower with a higher priority.
    */
   readonly leadershipPriority?: number;
   /** A leader that no longer hears from a quorum steps down (§6.2). Default true. */
@@ -71,11 +74,11 @@ export interface RaftCoreOptions {
   /** Default true (§9.6). */
   readonly preVote?: boolean;
   /**
-   * A server that is refused for its outdated log asks the voter for what it lacks, and voters offer
-   * that (docs/internals/raft.md). Default true.
+   * Lets a candidate with an outdated log fetch the missing entries from a voter (docs/internals/raft.md).
+   * Default true.
    */
   readonly catchUp?: boolean;
-  /** Of a voter's log, kept aside until it is known to be worth adopting. Default 4 MiB. */
+  /** Maximum size of the entries buffered during catch-up before they can be adopted. Default 4 MiB. */
   readonly maxCatchUpBytes?: number;
 }
 
@@ -104,7 +107,7 @@ const DEFAULTS = {
 /** The options with every default resolved. */
 export type RaftConfig = Required<RaftCoreOptions>;
 
-/** Resolves the defaults. Throws `InvariantViolation` for values that cannot work. */
+/** Applies the defaults. Throws `InvariantViolation` for invalid values. */
 export function resolveOptions(options: RaftCoreOptions): RaftConfig {
   const config: RaftConfig = { ...DEFAULTS, ...options };
   invariant(config.heartbeatTicks >= 1, "heartbeatTicks must be 1 or more");

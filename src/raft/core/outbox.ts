@@ -1,4 +1,4 @@
-// What the next `Ready` will hold: messages, answered reads, a received snapshot chunk.
+// Collects the output for the next `Ready`: messages, confirmed reads and a received snapshot chunk.
 import type { RaftEvent } from "./raft-event.js";
 import type { AppendResponse, Message } from "./message.js";
 import type { ReadReady, Write } from "./ready.js";
@@ -8,13 +8,13 @@ export type ReceivedChunk = NonNullable<Write["snapshotChunk"]>;
 
 export class Outbox {
   messages: Message[] = [];
-  /** They promise something that must be on disk before they leave. */
+  /** Messages that may be sent only after the batch's write is durable. */
   messagesAfter: Message[] = [];
   reads: ReadReady[] = [];
   chunk: ReceivedChunk | undefined;
   restore: SnapshotMeta | undefined;
   membershipChanged = false;
-  /** They wait for the next batch, and cause none. */
+  /** Events are included in the next batch but do not trigger one. */
   happenings: RaftEvent[] = [];
 
   send(message: Message): void {
@@ -23,7 +23,7 @@ export class Outbox {
 
   sendAfterWrite(message: Message): void {
     const last = this.messagesAfter.at(-1);
-    // Acknowledgements that leave together say no more than the furthest of them.
+    // Coalesce acknowledgements in one batch, because the highest match index implies the others.
     if (last !== undefined && isAck(message) && isAck(last) && sameWay(last, message)) {
       if (message.result.matchIndex >= last.result.matchIndex) this.messagesAfter.pop();
       else return;

@@ -1,59 +1,58 @@
-// One follower as the leader sees it: how far its log matches, what is on its way to it, and how to
-// send it more.
+// The leader's view of one follower: how far its log matches, what is in flight and how to send it more.
 import { invariant } from "./errors.js";
 import { InflightWindow } from "./inflight.js";
 import { logIndex } from "./types.js";
 import type { LogIndex, SnapshotMeta } from "./types.js";
 
 /**
- * - "probe": where its log matches is not known; one append at a time, until it answers.
- * - "replicate": it matches; appends are pipelined, `next` runs ahead of what it acknowledged.
- * - "snapshot": it needs entries that are compacted; chunks are sent, no appends.
+ * - "probe": the match point is unknown. The leader sends one append and waits for the response.
+ * - "replicate": the logs match. Appends are pipelined, so `next` runs ahead of `match`.
+ * - "snapshot": the follower needs compacted entries. The leader sends only snapshot chunks.
  */
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
-/** A snapshot on its way: one chunk at a time. */
+/** A snapshot being sent, one chunk at a time. */
 export interface SnapshotTransfer {
   readonly meta: SnapshotMeta;
   /** Bytes that the follower is known to have; 0 <= offset <= meta.sizeBytes. */
   offset: number;
-  /** End of the chunk that waits for its answer; undefined where the next one is to be sent. */
+  /** End offset of the chunk in flight. Undefined if the next chunk can be sent. */
   awaitedEnd: number | undefined;
   /** Ticks since that chunk was sent. */
   awaitedTicks: number;
 }
 
 export class Progress {
-  /** Known to be on its disk and equal to the leader's. 0 <= match < next. */
+  /** Highest index known to be on the follower's disk and to match the leader's log. 0 <= match < next. */
   match: LogIndex = logIndex(0);
   /** Next entry to send. match < next <= leader's last index + 1. */
   next: LogIndex;
   state: ProgressState = "probe";
-  /** Answered within the current check-quorum period. */
+  /** Whether the follower responded in the current check-quorum period. */
   recentActive = false;
-  /** Added within the current check-quorum period: that it has not answered says nothing yet. */
+  /** Whether the follower was added in the current check-quorum period, and so has had no time to respond. */
   isNewcomer = false;
-  /** In state "probe": an append is on its way, none is sent until an answer or a heartbeat. */
+  /** Whether a probe is in flight. No other is sent until an append or heartbeat response arrives. */
   probeSent = false;
   readonly inflight: InflightWindow;
   /** Defined if and only if the state is "snapshot". */
   snapshot: SnapshotTransfer | undefined;
-  /** Commit index that it will know when all that was sent in this state arrives. */
+  /** The commit index that the follower will know once everything sent in this state arrives. */
   sentCommit: LogIndex = logIndex(0);
-  /** Newest read round that it answered (§6.4). */
+  /** The latest read round that the follower acknowledged (§6.4). */
   ackedRound = 0;
-  /** `match` when it last answered a heartbeat: unchanged since, appends may have been lost. */
+  /** `match` at the last heartbeat response. If it has not advanced since, appends may have been lost. */
   matchAtHeartbeat: LogIndex = logIndex(0);
-  /** As its heartbeat responses say. */
+  /** From the follower's last heartbeat response. */
   leadershipPriority = 0;
   /**
-   * Index of the configuration that removed it. It is sent the log until it can know that this
-   * configuration is committed, or for a while; it counts for nothing.
+   * Index of the configuration that removed this follower. It no longer counts toward a quorum, but receives
+   * the log until it can learn that its removal committed, or until a timeout.
    */
   departsAt: LogIndex | undefined;
   departedTicks = 0;
 
-  /** `admittedAt`: undefined for who was a member when the leader's term began; see message.ts. */
+  /** `admittedAt` is undefined for a server that was a member when the term began. See message.ts. */
   constructor(
     next: LogIndex,
     readonly admittedAt: LogIndex | undefined,
@@ -65,7 +64,7 @@ export class Progress {
   }
 
   becomeProbe(): void {
-    // After a snapshot, what it covers need not be probed for: if it arrived, that is known.
+    // Resume from `match` even after a snapshot. If the snapshot was installed, `match` already reflects it.
     this.#reset("probe", logIndex(this.match + 1));
   }
 
@@ -87,7 +86,7 @@ export class Progress {
     this.inflight.clear();
   }
 
-  /** Nothing may be appended for now. */
+  /** Whether flow control currently blocks appends. */
   isPaused(): boolean {
     switch (this.state) {
       case "probe":
@@ -99,7 +98,7 @@ export class Progress {
     }
   }
 
-  /** An append with entries up to `lastIndex` was sent; none where `bytes` is 0. */
+  /** Records that entries up to `lastIndex` were sent. `bytes` is 0 for an empty append. */
   noteSent(lastIndex: LogIndex, bytes: number, leaderCommit: LogIndex): void {
     this.sentCommit = logIndex(Math.max(this.sentCommit, Math.min(leaderCommit, lastIndex)));
     if (this.state === "probe") {
@@ -113,7 +112,7 @@ export class Progress {
     }
   }
 
-  /** An acknowledgement came in. False where it says nothing new. */
+  /** Handles an acknowledgement. Returns false if it does not advance `match`. */
   maybeAdvance(match: LogIndex): boolean {
     if (this.state === "replicate") this.inflight.freeUpTo(match);
     if (match <= this.match) return false;
@@ -123,13 +122,13 @@ export class Progress {
   }
 
   /**
-   * An append was refused. `next` goes back to one past `lastPossibleMatch`, what the leader makes
-   * of the follower's hint. False where the refusal is old news.
+   * Handles a rejected append by moving `next` back. `lastPossibleMatch` is derived from the follower's hint.
+   * Returns false if the rejection is stale.
    */
   maybeBackUp(rejectedIndex: LogIndex, lastPossibleMatch: LogIndex): boolean {
     switch (this.state) {
       case "replicate":
-        // A refusal at or below `match` was overtaken by a later acknowledgement.
+        // A rejection at or below `match` was superseded by a later acknowledgement.
         if (rejectedIndex <= this.match) return false;
         this.becomeProbe();
         return true;

@@ -1,11 +1,11 @@
-// Commands on their way into the log: refused where they could not be committed here, or where too
-// many wait already.
+// Appends proposed commands to the leader's log. Proposals are rejected on a non-leader, during a transfer, and
+// when too much is uncommitted.
 import { invariant } from "./errors.js";
 import { appendAsLeader } from "./leader-log.js";
 import type { ProposalRejection, ProposeResult, Rejected } from "./results.js";
 import type { RaftState } from "./state.js";
 
-/** Appends one entry for each. */
+/** Appends one entry per element of `data`. */
 export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeResult {
   const { leadership, config } = state;
   invariant(data.length > 0, "nothing was proposed");
@@ -18,7 +18,7 @@ export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeR
   if (leadership.transfer !== undefined) return refuse("transferring");
   const { uncommitted } = leadership;
   const bytes = data.reduce((sum, each) => sum + each.byteLength, 0);
-  // A batch above the limit may pass alone, else it could never.
+  // Accept an oversized batch if nothing else is uncommitted. Otherwise it could never be proposed.
   if (uncommitted.bytes > 0 && uncommitted.bytes + bytes > config.maxUncommittedBytes) {
     return refuse("too-many-uncommitted");
   }

@@ -1,34 +1,34 @@
-// What a server did that is not seen in the log, and why: for those who look on. Nothing in the protocol goes by it.
+// Events that explain a server's actions, for observability. The protocol does not depend on them.
 import type { LogIndex, NodeId, Term } from "./types.js";
 
 export type VoteRefusal =
-  /** It leads, or heard from a leader a moment ago (§4.2.3). */
+  /** The voter is the leader or recently heard from one (§4.2.3). */
   | "hears-leader"
-  /** Its own log is further (§3.6.1). */
+  /** The voter's log is more up to date (§3.6.1). */
   | "log-behind"
-  /** Its vote of that term is given. */
+  /** The voter has already voted in that term. */
   | "voted"
-  /** On trial: it is in that term already. */
+  /** Pre-vote only: the voter has already reached that term. */
   | "known-term";
 
-/** `term` is the one that it is about: in a trial the one that would be begun. */
+/** `term` is the term that the event concerns. For a pre-vote, it is the proposed term. */
 export type RaftEvent =
-  /** Asks whether it would be elected (§9.6). */
+  /** The server started a pre-vote (§9.6). */
   | {
       readonly kind: "pre-vote";
       readonly term: Term;
-      /** The transport says that the leader's process has ended: no whole timeout was waited for. */
+      /** The transport reported that the leader exited, so the election timeout was shortened. */
       readonly leaderGone: boolean;
-      /** Since a leader was heard from; undefined where none was, or where it is gone. */
+      /** Ticks since the last contact with a leader. Undefined if there was none or the leader is gone. */
       readonly silentTicks: number | undefined;
     }
-  /** Begins a term and asks for votes (§3.4). */
+  /** The server started a new term and requested votes (§3.4). */
   | {
       readonly kind: "campaign";
       readonly term: Term;
-      /** The old leader asked for it (§3.10). */
+      /** Whether the election is part of a leadership transfer (§3.10). */
       readonly isTakeover: boolean;
-      /** Those who would elect it, as they said on trial. */
+      /** The servers that granted the pre-vote. */
       readonly supporters: readonly NodeId[];
     }
   | {
@@ -36,19 +36,19 @@ export type RaftEvent =
       readonly term: Term;
       readonly candidate: NodeId;
       readonly onTrial: boolean;
-      /** Undefined: the vote was given. */
+      /** Undefined if the vote was granted. */
       readonly refusal: VoteRefusal | undefined;
     }
   | { readonly kind: "elected"; readonly term: Term; readonly votes: readonly NodeId[] }
   | {
       readonly kind: "stepped-down";
       readonly term: Term;
-      /** The newer term that ended its own; undefined: it had heard from no quorum (§6.2). */
+      /** The higher term that deposed the leader. Undefined if check-quorum failed (§6.2). */
       readonly newerTerm: Term | undefined;
     }
-  /** Hands leadership over (§3.10). */
+  /** The server started a leadership transfer (§3.10). */
   | { readonly kind: "transfer"; readonly term: Term; readonly to: NodeId }
-  /** A snapshot is on its disk: of its own state, or received in the place of its log (§5). */
+  /** The server saved a snapshot, either its own or one received from the leader (§5). */
   | {
       readonly kind: "snapshot";
       readonly term: Term;

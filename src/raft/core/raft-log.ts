@@ -1,17 +1,17 @@
-// The log as the protocol sees it: the tail in memory in front of what is on disk, and how far it is
-// written, committed and applied.
+// The core's view of the log. It combines the in-memory tail with the entries on disk, and tracks the
+// persisted, committed and applied indexes.
 import { invariant } from "./errors.js";
 import { entryBytes, limitBytes, LogTail } from "./log-tail.js";
 import { logIndex, term } from "./types.js";
 import type { LogReader } from "./options.js";
 import type { Entry, LogIndex, SnapshotMeta, Term } from "./types.js";
 
-/** Of entries on disk that are held in memory because they are soon to be applied. */
+/** Maximum size of the persisted entries kept in memory until they are applied. */
 const MAX_CACHED_BYTES = 8 * 1024 * 1024;
 
 interface WriteUnderWay {
   readonly sequence: number;
-  /** Everything up to here is on disk when it is done, and not to be replaced since. */
+  /** The log is durable up to this index once the write finishes. Truncation lowers it. */
   lastIndex: LogIndex;
 }
 
@@ -20,15 +20,15 @@ export class RaftLog {
   readonly #reader: LogReader;
   readonly #tail: LogTail;
   readonly #writes: WriteUnderWay[] = [];
-  /** Next entry to hand out for writing. persisted < nextToWrite <= lastIndex + 1. */
+  /** The next entry to include in a write. persisted < nextToWrite <= lastIndex + 1. */
   #nextToWrite: LogIndex;
   #persisted: LogIndex;
   #commit: LogIndex;
   #applying: LogIndex;
   #applied: LogIndex;
-  /** Of the entry at lastIndex. Kept, since a disk that takes a snapshot in has no old entries. */
+  /** Term of the last entry. Cached because the disk drops its entries while it installs a snapshot. */
   #lastTerm: Term;
-  /** Batches handed out for applying, oldest first, and their size. */
+  /** Batches delivered but not yet applied, oldest first. */
   readonly #batches: { readonly lastIndex: LogIndex; readonly bytes: number }[] = [];
   #applyingBytes = 0;
 
@@ -83,7 +83,7 @@ export class RaftLog {
     return this.#reader.snapshotChunk(meta, offset, maxBytes);
   }
 
-  /** Undefined where compacted or past the end; 0 before the first entry. */
+  /** Undefined if the entry is compacted or past the end. 0 for index 0. */
   term(index: LogIndex): Term | undefined {
     if (index === 0) return term(0);
     if (index >= this.#tail.firstIndex) return this.#tail.term(index);
@@ -95,8 +95,8 @@ export class RaftLog {
   }
 
   /**
-   * Entries of [from, to), about `maxBytes`; fewer where the tail begins. Empty where `from` is
-   * compacted.
+   * Returns entries in [from, to), up to about `maxBytes`. A read from disk stops where the tail begins. Empty
+   * if `from` is compacted.
    */
   entries(from: LogIndex, to: LogIndex, maxBytes: number): readonly Entry[] {
     if (from >= to) return [];
@@ -107,8 +107,8 @@ export class RaftLog {
   }
 
   /**
-   * Newest index at or below `from` whose term is at most `maxTerm`; the search ends at `floor`,
-   * which is known to match. Both sides of the fast back-up (§3.5).
+   * Returns the highest index at or below `from` whose term is at most `maxTerm`. The search stops at `floor`,
+   * which is known to match. Leader and follower both use it for fast backtracking (§3.5).
    */
   lastIndexWithTermAtMost(from: LogIndex, maxTerm: Term, floor: LogIndex): LogIndex {
     for (let index = from; index > floor; index = logIndex(index - 1)) {
@@ -123,7 +123,7 @@ export class RaftLog {
     this.#lastTerm = entries.at(-1)?.term ?? this.#lastTerm;
   }
 
-  /** Drops entries at `index` and after: they conflict with the leader's (§3.5). */
+  /** Drops the entries from `index` onward because they conflict with the leader's (§3.5). */
   truncateFrom(index: LogIndex): void {
     invariant(index > this.#commit, `committed entry ${index} would be dropped`);
     const before = logIndex(index - 1);
@@ -134,7 +134,7 @@ export class RaftLog {
     else this.#tail.truncateFrom(index);
     this.#persisted = min(this.#persisted, before);
     this.#nextToWrite = min(this.#nextToWrite, index);
-    // A write under way still puts the old entries on disk; it must not vouch for the new ones.
+    // Writes in flight contain the old entries, so they must not mark the replacements as persisted.
     for (const write of this.#writes) write.lastIndex = min(write.lastIndex, before);
   }
 
@@ -142,7 +142,7 @@ export class RaftLog {
     return this.#nextToWrite <= this.lastIndex;
   }
 
-  /** Hands out what is to be written; the write of that sequence covers it. */
+  /** Returns the unwritten entries and assigns them to write `sequence`. */
   takeUnwritten(sequence: number): readonly Entry[] {
     const entries = this.#tail.slice(this.#nextToWrite, logIndex(this.lastIndex + 1));
     this.#nextToWrite = logIndex(this.lastIndex + 1);
@@ -150,7 +150,7 @@ export class RaftLog {
     return entries;
   }
 
-  /** A write is done. */
+  /** Records that a write has finished. */
   notePersisted(sequence: number): void {
     const write = this.#writes.shift();
     invariant(write?.sequence === sequence, `write ${sequence} was not the next to finish`);
@@ -158,7 +158,10 @@ export class RaftLog {
     this.#trim();
   }
 
-  /** Committed up to here (no further than the log reaches); false where that is known. */
+  /**
+   * Advances the commit index, which must stay within the log. Returns false if it was already at or past
+   * `index`.
+   */
   commitTo(index: LogIndex): boolean {
     if (index <= this.#commit) return false;
     invariant(index <= this.lastIndex, `commit ${index} is past the log's end ${this.lastIndex}`);
@@ -174,8 +177,8 @@ export class RaftLog {
   }
 
   /**
-   * Hands out entries to apply, about `maxApplyingBytes` under way at most. Only what is on this
-   * disk too: after a crash the state machine must not be ahead of the log.
+   * Returns committed entries to apply, keeping about `maxApplyingBytes` outstanding at most. They must also be
+   * on the local disk, so that the state machine is never ahead of the log after a crash.
    */
   takeCommitted(maxApplyingBytes: number): readonly Entry[] {
     if (!this.hasCommitted(maxApplyingBytes)) return [];
@@ -204,7 +207,7 @@ export class RaftLog {
     }
   }
 
-  /** The snapshot on disk has replaced the log. */
+  /** Resets the log after a snapshot has replaced it on disk. */
   restore(meta: SnapshotMeta): void {
     invariant(meta.index > this.#commit, "a snapshot would take back what is committed");
     this.#tail.reset(logIndex(meta.index + 1));

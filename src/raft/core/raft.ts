@@ -1,4 +1,5 @@
-// The Raft state machine as its driver sees it: inputs in, `Ready` batches out, no I/O, no clock.
+// The Raft core's interface to its driver. It takes inputs and produces `Ready` batches, without I/O or a
+// clock.
 import { maybeCampaign } from "./election.js";
 import { invariant } from "./errors.js";
 import { noteGone } from "./leader-contact.js";
@@ -30,18 +31,18 @@ import type {
 import type { RaftState } from "./state.js";
 import type { LogIndex, Membership, NodeId } from "./types.js";
 
-/** Numbers of forwarded reads start at a random multiple of this, so that they fit 53 bits. */
+/** IDs of forwarded reads start at a random multiple of this span, chosen to fit in 53 bits. */
 const READ_NUMBER_SPAN = 2 ** 32;
 const READ_NUMBER_STARTS = 2 ** 20;
 
 /**
- * One server of a cluster. Every method may be called at any time; after each, `hasReady` says
- * whether there is work to take. None of them may be called again after an `InvariantViolation`.
+ * One Raft server. Any method may be called at any time, and `hasReady` then reports whether there is work. Do
+ * not use the core again after an `InvariantViolation`.
  */
 export class RaftCore {
   readonly #state: RaftState;
 
-  /** A server that starts, for the first time or again, from what is on its disk. */
+  /** Starts or restarts a server from its persistent state. */
   constructor(options: RaftCoreOptions) {
     const config = resolveOptions(options);
     const { hardState } = config;
@@ -76,7 +77,7 @@ export class RaftCore {
       catchUp: undefined,
       leadership: undefined,
       forwardedReads: {
-        // An answer to a read from before a restart must not be taken for one to a later read.
+        // IDs start at random so that a response from before a restart cannot match a new read.
         pending: new Map(),
         nextNumber: Math.floor(config.random() * READ_NUMBER_STARTS) * READ_NUMBER_SPAN,
       },
@@ -86,17 +87,16 @@ export class RaftCore {
   }
 
   /**
-   * One unit of time has passed, or several at once, where whoever calls was held up. Of those that
-   * come late only check-quorum takes account: what is done about the others, such as an election,
-   * has time until the messages are read that came in meanwhile.
+   * Advances the logical clock. `passed` is more than 1 if the caller was delayed. Only check-quorum counts the
+   * missed ticks. Other timers ignore them, so that queued messages are read before an election starts.
    */
   tick(passed = 1): void {
     tick(this.#state, passed);
   }
 
   /**
-   * A message has come in, in whatever order, late, twice or never. Throws `InvariantViolation` for
-   * what no correct cluster sends.
+   * Handles a message. Messages may be reordered, delayed, duplicated or lost. Throws `InvariantViolation` for
+   * one that a correct cluster never sends.
    */
   step(message: Message): void {
     stepMessage(this.#state, message);
@@ -107,37 +107,37 @@ export class RaftCore {
     return propose(this.#state, data);
   }
 
-  /** Changes the configuration, several servers at once, by joint consensus (§4.3). */
+  /** Proposes a configuration change for one or more servers, using joint consensus (§4.3). */
   proposeMembership(changes: readonly MemberChange[]): ProposeMembershipResult {
     return proposeMembership(this.#state, changes);
   }
 
-  /** Hands leadership over (§3.10); without `to`, to the voter whose log is furthest. */
+  /** Transfers leadership (§3.10). The default target is the most up-to-date voter. */
   transferLeadership(to?: NodeId): TransferResult {
     return transferLeadership(this.#state, to);
   }
 
-  /** Asks for a read index (§6.4); answered through `Ready.reads`, once for each call. */
+  /** Requests a read index (§6.4). Each call produces exactly one result in `Ready.reads`. */
   readIndex(requestId: number): void {
     requestRead(this.#state, requestId);
   }
 
-  /** Starts an election now, if this server may lead and does not. */
+  /** Starts an election immediately, if this server is eligible and not already the leader. */
   campaign(): void {
     maybeCampaign(this.#state);
   }
 
-  /** The transport lost what was on its way to a peer. */
+  /** Reports that messages in flight to a peer were lost. */
   reportUnreachable(peer: NodeId): void {
     reportUnreachable(this.#state, peer);
   }
 
-  /** Nothing listens at the peer's address: its process has most likely ended. */
+  /** Reports that nothing listens at a peer's address, so its process has probably exited. */
   reportGone(peer: NodeId): void {
     noteGone(this.#state, peer);
   }
 
-  /** Changes the willingness to lead, 0 to 10; see `RaftCoreOptions.leadershipPriority`. */
+  /** Sets the leadership priority, 0 to 10. See `RaftCoreOptions.leadershipPriority`. */
   setLeadershipPriority(priority: number): void {
     invariant(
       priority >= 0 && priority <= MAX_LEADERSHIP_PRIORITY,
@@ -146,7 +146,7 @@ export class RaftCore {
     this.#state.leadershipPriority = priority;
   }
 
-  /** Lengthens the timeouts for silence. Like them, it affects liveness and never safety. */
+  /** Extends the election and check-quorum timeouts. This affects liveness but never safety. */
   setSlack(ticks: number): void {
     this.#state.slackTicks = ticks;
   }
@@ -156,40 +156,40 @@ export class RaftCore {
     return (this.#state.leadership?.quorumOverdueTicks ?? 0) > 0;
   }
 
-  /** True where `ready` is worth a call; it may then still turn out empty. */
+  /** Whether `ready` may return work. The batch can still be empty. */
   hasReady(): boolean {
     return hasReady(this.#state);
   }
 
-  /** Takes the work there is; see {@link Ready} for what is to be done with it. */
+  /** Takes the pending work. {@link Ready} describes how to process it. */
   ready(): Ready {
     return takeReady(this.#state);
   }
 
-  /** The write of that sequence is durable, and all before it. */
+  /** Reports that this write and all earlier ones are durable. */
   persisted(sequence: number): void {
     notePersisted(this.#state, sequence, false);
   }
 
   /**
-   * In place of `persisted`, for a write whose snapshot chunk ended a snapshot that does not match
-   * its checksum. The rest of the write is durable; the partial snapshot was thrown away.
+   * Replaces `persisted` for a write that completed a snapshot with a bad checksum. The snapshot was discarded,
+   * and the rest of the write is durable.
    */
   persistedButSnapshotCorrupt(sequence: number): void {
     notePersisted(this.#state, sequence, true);
   }
 
-  /** Applied up to here; after a `restore`, its index. */
+  /** Reports that entries up to `index` are applied. After a `restore`, pass the snapshot's index. */
   applied(index: LogIndex): void {
     this.#state.log.noteApplied(index);
   }
 
-  /** False where `propose` would be refused: not the leader, or about to hand over. */
+  /** Whether this server is the leader and is not transferring leadership. */
   canPropose(): boolean {
     return this.#state.leadership !== undefined && this.#state.leadership.transfer === undefined;
   }
 
-  /** Newest entry of the log, on disk or not; cheaper than the whole status. */
+  /** Index of the last entry, persisted or not. Cheaper than `status`. */
   lastIndex(): LogIndex {
     return this.#state.log.lastIndex;
   }
@@ -199,8 +199,8 @@ export class RaftCore {
   }
 
   /**
-   * The configuration in force at an index, for a snapshot there; undefined where compacted. Without
-   * voters where a server that joined has none in its log yet: no snapshot may be taken there.
+   * The configuration in effect at `index`, for a snapshot. Undefined if compacted. It has no voters if this
+   * server joined later and its log has no configuration by `index`. Do not take a snapshot in that case.
    */
   membershipAt(index: LogIndex): Membership | undefined {
     return this.#state.memberships.at(index);

@@ -1,5 +1,5 @@
-// Linearizable reads without a log entry (§6.4): the leader notes its commit index, has a quorum
-// confirm that it still leads, and answers. Reads that arrive meanwhile share the next round.
+// Linearizable reads without a log entry (§6.4). The leader records its commit index, confirms its leadership
+// with a quorum and returns that index. Reads that arrive in the meantime share the next round.
 import { broadcastHeartbeat } from "./heartbeat.js";
 import { quorumIndex } from "./quorum/joint.js";
 import { respondToRead } from "./read-responses.js";
@@ -32,7 +32,7 @@ export function isRoundConfirmed(
   return quorumIndex(quorum, acked) >= round;
 }
 
-/** A read of the own driver. */
+/** Starts a local read. A follower forwards it to the leader. */
 export function requestRead(state: RaftState, requestId: number): void {
   if (state.role === "leader") {
     admitRead(state, { requestId, from: state.id });
@@ -55,7 +55,7 @@ export function requestRead(state: RaftState, requestId: number): void {
   }
 }
 
-/** A follower's read. Where this server does not lead, the follower is told. */
+/** Handles a read forwarded by a follower. The read fails if this server is not the leader. */
 export function handleReadIndexRequest(state: RaftState, message: ReadIndexRequest): void {
   admitRead(state, { requestId: message.requestId, from: message.from });
 }
@@ -70,7 +70,7 @@ function admitRead(state: RaftState, request: ReadRequest): void {
   reads.pending += 1;
 }
 
-/** The leader answered a read that was forwarded to it; late answers find nobody waiting. */
+/** Handles the leader's response to a forwarded read. Late responses are ignored. */
 export function handleReadIndexResponse(state: RaftState, message: ReadIndexResponse): void {
   const { pending } = state.forwardedReads;
   const read = pending.get(message.requestId);
@@ -79,7 +79,7 @@ export function handleReadIndexResponse(state: RaftState, message: ReadIndexResp
   state.outbox.reads.push({ requestId: read.requestId, readIndex: message.readIndex });
 }
 
-/** Gives up forwarded reads whose request or answer seems lost. */
+/** Fails forwarded reads that get no response within an election timeout. */
 export function tickForwardedReads(state: RaftState): void {
   const { pending } = state.forwardedReads;
   for (const [number, read] of pending) {
@@ -91,8 +91,8 @@ export function tickForwardedReads(state: RaftState): void {
 }
 
 /**
- * A round can start: before the first commit of its own term a leader does not know what its
- * predecessors committed.
+ * Whether a read round can start. A leader does not know the true commit index until it has committed an entry
+ * of its own term.
  */
 export function canStartReadRound(state: RaftState): boolean {
   const { leadership } = state;
@@ -103,7 +103,7 @@ export function canStartReadRound(state: RaftState): boolean {
   );
 }
 
-/** Starts a round for all reads that wait. */
+/** Starts one round for all waiting reads. */
 export function maybeStartReadRound(state: RaftState): void {
   const reads = state.leadership?.reads;
   if (reads === undefined || !canStartReadRound(state)) return;
@@ -118,7 +118,7 @@ export function maybeStartReadRound(state: RaftState): void {
   maybeConfirmReads(state);
 }
 
-/** Answers the rounds that a quorum has confirmed; a later round confirms the earlier ones. */
+/** Completes the rounds that a quorum has confirmed. Confirming a round also confirms all earlier ones. */
 export function maybeConfirmReads(state: RaftState): void {
   const { leadership } = state;
   if (leadership === undefined) return;

@@ -1,8 +1,8 @@
-// How a read is answered, or given up: to the own driver or to the follower that forwarded it (§6.4).
+// Delivers the result of a read to the local driver, or to the follower that forwarded it (§6.4).
 import type { ReadRequest, RaftState } from "./state.js";
 import type { LogIndex } from "./types.js";
 
-/** `readIndex` is undefined where the read was given up. */
+/** `readIndex` is undefined if the read failed. */
 export function respondToRead(
   state: RaftState,
   request: ReadRequest,
@@ -23,7 +23,7 @@ export function respondToRead(
   });
 }
 
-/** Leadership ends: nobody vouches any more for reads that wait. */
+/** Fails all pending reads when the leader steps down. */
 export function giveUpReads(state: RaftState): void {
   const reads = state.leadership?.reads;
   if (reads === undefined) return;
@@ -33,7 +33,7 @@ export function giveUpReads(state: RaftState): void {
   for (const request of reads.waiting) respondToRead(state, request, undefined);
 }
 
-/** The leader that was asked is no longer followed. */
+/** Fails the reads that were forwarded to a leader that this server no longer follows. */
 export function giveUpForwardedReads(state: RaftState): void {
   for (const { requestId } of state.forwardedReads.pending.values()) {
     state.outbox.reads.push({ requestId, readIndex: undefined });

@@ -1,4 +1,4 @@
-// Gathers a `Ready` from what the duties left to do, and takes in what the disk has done.
+// Builds `Ready` batches and handles finished writes.
 import { finishCatchUp } from "./catch-up.js";
 import { maybeCommit } from "./commit.js";
 import { countOwnVote, maybeCampaign } from "./election.js";
@@ -12,7 +12,7 @@ import type { Ready, SoftState, Write } from "./ready.js";
 import type { RaftState } from "./state.js";
 import type { HardState } from "./types.js";
 
-/** There is something for `takeReady`, though it may turn out that nobody can be sent anything. */
+/** Whether `takeReady` may return work. The batch can be empty if flow control blocks all sends. */
 export function hasReady(state: RaftState): boolean {
   const { disk, outbox } = state;
   return (
@@ -29,11 +29,11 @@ export function hasReady(state: RaftState): boolean {
   );
 }
 
-/** Hands out all there is to do, as far as the limits allow. */
+/** Takes all pending work, within the configured limits. */
 export function takeReady(state: RaftState): Ready {
   const { outbox, log, memberships, disk } = state;
   maybeStartReadRound(state);
-  // A driver that applies these is often given the next proposal at once.
+  // Applying entries often triggers another proposal, whose append can carry the commit index.
   const hasCommitted = canApply(state);
   maybeReplicate(state, hasCommitted);
   const softState = softStateChanged(state) ? softStateOf(state) : undefined;
@@ -57,7 +57,7 @@ export function takeReady(state: RaftState): Ready {
   return ready;
 }
 
-/** The write of that sequence is done, with its snapshot refused where `snapshotCorrupt`. */
+/** Handles a finished write. `snapshotCorrupt` means that the snapshot it completed was rejected. */
 export function notePersisted(state: RaftState, sequence: number, snapshotCorrupt: boolean): void {
   const { disk, log, memberships } = state;
   const write = disk.writes.shift();
@@ -76,12 +76,15 @@ export function notePersisted(state: RaftState, sequence: number, snapshotCorrup
   maybeCommit(state);
 }
 
-/** Not while the disk puts a snapshot in the log's place: what it held may be gone already. */
+/** Entries are not applied while a snapshot is being installed, because they may already be gone from disk. */
 function canApply({ receiving, log, config }: RaftState): boolean {
   return receiving.installing === undefined && log.hasCommitted(config.maxApplyingBytes);
 }
 
-/** Something waits for the disk. Promises alone wait only while a write is under way. */
+/**
+ * Whether a write is needed. Messages that wait for durability need one only if an earlier write is still in
+ * flight.
+ */
 function needsWrite(state: RaftState): boolean {
   const { disk, log, outbox } = state;
   return (
@@ -96,14 +99,14 @@ function needsWrite(state: RaftState): boolean {
 function takeWrite(state: RaftState): Write | undefined {
   const { disk, log, outbox } = state;
   if (!needsWrite(state)) {
-    // All that they promise is on disk already.
+    // The state that these messages depend on is already durable.
     outbox.messages.push(...outbox.messagesAfter);
     outbox.messagesAfter = [];
     return undefined;
   }
   const sequence = disk.nextSequence;
   disk.nextSequence += 1;
-  // Commit goes along with what must be written anyhow, and never past what is on this disk.
+  // The commit index never causes a write of its own, and never exceeds what is on this disk.
   const hardState: HardState = {
     term: state.term,
     vote: state.vote,
@@ -130,7 +133,7 @@ function takeWrite(state: RaftState): Write | undefined {
   };
 }
 
-/** The end of a snapshot takes the log's place: it goes after all that is yet to be written there. */
+/** The last chunk replaces the log, so it waits until all unwritten entries have been taken. */
 function takeChunk(state: RaftState): ReceivedChunk | undefined {
   const { outbox, log } = state;
   const { chunk } = outbox;

@@ -1,5 +1,5 @@
-// What the core wants done: it does no I/O, it hands out batches of work and is told when the disk
-// has caught up.
+// The core's output. The core does no I/O. It returns batches of work, and the driver reports when each write
+// is durable.
 import type { RaftEvent } from "./raft-event.js";
 import type { Message } from "./message.js";
 import type {
@@ -14,30 +14,34 @@ import type {
 
 export type Role = "follower" | "pre-candidate" | "candidate" | "leader";
 
-/** What watchers want to know at once; not persistent. */
+/** Volatile state that observers are notified of. */
 export interface SoftState {
   readonly role: Role;
   readonly leader: NodeId | undefined;
   readonly term: Term;
 }
 
-/** A read that may be answered once the state machine has applied `readIndex` (§6.4). */
+/** A read that may be served once the state machine has applied `readIndex` (§6.4). */
 export interface ReadReady {
   readonly requestId: number;
-  /** Undefined where the read was given up: no leader, or leadership lost. Ask again. */
+  /**
+   * Undefined if the read failed, for example because there is no leader or leadership was lost. The caller may
+   * retry.
+   */
   readonly readIndex: LogIndex | undefined;
 }
 
 /**
- * A batch of work. The driver
- *  1. sends `messages` at once: they depend on nothing that is not yet on disk (§10.2.1: a leader
- *     replicates while it writes);
- *  2. makes `write` durable, in order, with one sync, then calls `core.persisted(write.sequence)`,
- *     and only then sends `write.messagesAfter` (votes, acknowledgements);
- *  3. applies `committed` in order, then calls `core.applied(index)`;
- *  4. answers `reads`.
- * A write may be under way while further batches are taken; writes finish in the order in which
- * they were handed out.
+ * A batch of work. The driver must:
+ *
+ * 1. Send `messages` immediately. They do not wait for the disk, so a leader replicates while it writes
+ *   (§10.2.1).
+ * 2. Make `write` durable, in order, with one sync. Then call `core.persisted(write.sequence)`, and only then
+ *   send `write.messagesAfter` (votes and acknowledgements).
+ * 3. Apply `committed` in order, then call `core.applied(index)`.
+ * 4. Serve `reads`.
+ *
+ * The driver may take more batches while a write is in flight. Writes must finish in order.
  */
 export interface Ready {
   readonly softState: SoftState | undefined;
@@ -47,28 +51,27 @@ export interface Ready {
   readonly committed: readonly Entry[];
   readonly reads: readonly ReadReady[];
   /**
-   * A snapshot was received whole and is durable (its last chunk was reported as persisted): the
-   * state machine is to be replaced by it before `committed` is applied, then call
-   * `core.applied(restore.index)`.
+   * A received snapshot that is complete and durable. Restore the state machine from it before applying
+   * `committed`, then call `core.applied(restore.index)`.
    */
   readonly restore: SnapshotMeta | undefined;
-  /** For those who look on. */
+  /** Events for observability. */
   readonly happenings: readonly RaftEvent[];
 }
 
 export interface Write {
-  /** Counts up by 1 from 1. */
+  /** Starts at 1 and increases by 1. */
   readonly sequence: number;
-  /** Undefined where it did not change. */
+  /** Undefined if unchanged. */
   readonly hardState: HardState | undefined;
-  /** Appended at entries[0].index; what stands there or after is dropped first. */
+  /** Entries to append. Existing entries from entries[0].index onward are truncated first. */
   readonly entries: readonly Entry[];
   /**
-   * Received chunk, to be put in place; offset 0 starts a new one and drops any partial before it.
-   * With `done` the snapshot is checked, and replaces the whole log: none of it continues the
-   * snapshot. Where the checksum fails, the log stays as it is, the partial is dropped, and the
-   * driver calls `core.persistedButSnapshotCorrupt(sequence)` in place of `persisted`. A write with
-   * `done` carries no entries.
+   * A received snapshot chunk to store. Offset 0 starts a new snapshot and discards any partial one.
+   *
+   * If `done` is set, the write has no entries. The driver verifies the snapshot and replaces the whole log
+   * with it. If the checksum is wrong, it keeps the log, discards the snapshot and calls
+   * `core.persistedButSnapshotCorrupt(sequence)` instead of `persisted`.
    */
   readonly snapshotChunk:
     | {

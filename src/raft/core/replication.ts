@@ -1,6 +1,5 @@
-// The leader's side of AppendEntries (§3.5, §10.2.2): what is sent to whom, and what the answers
-// say. Appends are pipelined within a window; what a follower lacks and the log no longer has goes
-// as a snapshot.
+// The leader's side of AppendEntries (§3.5, §10.2.2). Appends are pipelined within a flow control window. A
+// follower that needs compacted entries gets a snapshot.
 import { invariant } from "./errors.js";
 import { progressOf } from "./leader-log.js";
 import { entryBytes } from "./log-tail.js";
@@ -12,8 +11,8 @@ import type { RaftState } from "./state.js";
 import type { Entry, LogIndex, NodeId } from "./types.js";
 
 /**
- * Sends what is due to everyone, as far as the windows allow. With `holdCommits`, what only tells
- * of a commit stays due: it rides along with the entries that the commit brings about.
+ * Sends pending appends to every peer, as far as flow control allows. `holdCommits` defers appends that would
+ * carry only a new commit index, so that it can travel with the next entries.
  */
 export function maybeReplicate(state: RaftState, holdCommits: boolean): void {
   const { leadership } = state;
@@ -36,16 +35,16 @@ function replicateTo(state: RaftState, id: NodeId, progress: Progress, holdCommi
     if (progress.state === "replicate" && !isNews) return;
     sendAppend(state, id, progress, entries);
     noteSent(state, progress, entries);
-    // An append without entries tells all there is to tell.
+    // One empty append is enough to carry the commit index.
     if (entries.length === 0) return;
   }
   if (progress.state === "snapshot") maybeSendSnapshot(state, id, progress);
 }
 
 /**
- * An append without entries just past all that was sent: if any of that was lost, the refusal says
- * so. Goes out even when the window is full of messages that never arrived. Where the log is
- * compacted past that point, what was sent could not be sent again anyhow: starts over.
+ * Sends an empty append after everything sent so far. The follower rejects it if an earlier append was lost. It
+ * bypasses the window, which may be full of lost messages. If the log is compacted past that point, the
+ * follower returns to the probe state instead.
  */
 export function sendLossProbe(state: RaftState, id: NodeId, progress: Progress): void {
   if (state.log.term(logIndex(progress.next - 1)) === undefined) progress.becomeProbe();
@@ -80,7 +79,7 @@ function noteSent(state: RaftState, progress: Progress, entries: readonly Entry[
   progress.noteSent(lastIndex, bytes, state.log.commit);
 }
 
-/** True where more of the log is known to match than before: the caller may commit. */
+/** Returns true if the follower's match index advanced, so the caller should try to commit. */
 export function handleAppendResponse(state: RaftState, message: AppendResponse): boolean {
   const { leadership, log } = state;
   const progress = progressOf(state, message);
@@ -98,27 +97,27 @@ export function handleAppendResponse(state: RaftState, message: AppendResponse):
   return false;
 }
 
-/** The follower's log is known to match up to there. */
+/** Records that the follower's log matches up to `match`. Returns whether its match index advanced. */
 export function noteMatch(state: RaftState, progress: Progress, match: LogIndex): boolean {
   const { log } = state;
   invariant(match <= log.lastIndex, `match ${match} is past the leader's log ${log.lastIndex}`);
   const advanced = progress.maybeAdvance(match);
   switch (progress.state) {
     case "probe":
-      // An older acknowledgement does not answer the probe.
+      // A stale acknowledgement is not a response to the probe.
       if (advanced || match === progress.match) progress.becomeReplicate();
       break;
     case "replicate":
       break;
     case "snapshot":
-      // What it has is enough to go on with the log.
+      // The follower has enough to continue from the log.
       if (progress.match + 1 >= log.firstIndex()) progress.becomeReplicate();
       break;
   }
   return advanced;
 }
 
-/** The transport lost what was on its way: starts over from what is known to match. */
+/** Resumes from the follower's match index after the transport lost messages in flight. */
 export function reportUnreachable(state: RaftState, id: NodeId): void {
   const progress = state.leadership?.peers.get(id);
   if (progress?.state === "replicate") progress.becomeProbe();

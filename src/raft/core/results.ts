@@ -1,13 +1,13 @@
-// What callers get back from the core: answers to proposals and transfers, and its status.
+// The results of proposals and leadership transfers, and the core's status.
 import type { ProgressState } from "./progress.js";
 import type { Role } from "./ready.js";
 import type { LogIndex, Member, Membership, NodeId, Term } from "./types.js";
 
 export type ProposalRejection =
   | "not-leader"
-  /** Leadership is being handed over (§3.10). */
+  /** A leadership transfer is in progress (§3.10). */
   | "transferring"
-  /** maxUncommittedBytes wait for their commit already. */
+  /** The proposal would exceed maxUncommittedBytes. */
   | "too-many-uncommitted";
 
 export type MembershipRejection =
@@ -18,9 +18,9 @@ export type MembershipRejection =
   /** The leader has not yet committed an entry of its own term. */
   | "term-not-committed"
   | "no-voters"
-  /** To be removed, and not a member. */
+  /** The server to remove is not a member. */
   | "unknown-member"
-  /** Named twice in one change. */
+  /** A server appears twice in one change. */
   | "duplicate-member"
   | "no-change";
 
@@ -31,16 +31,18 @@ export type Rejected<Reason> = {
 };
 
 export type ProposeResult<Reason = ProposalRejection> =
-  /** `index` is that of the first; committed only if an entry of this term stands there then. */
+  /**
+   * `index` is that of the first entry. The proposal succeeded only if the entry committed there has this term.
+   */
   { readonly kind: "accepted"; readonly index: LogIndex; readonly term: Term } | Rejected<Reason>;
 
 export type ProposeMembershipResult = ProposeResult<MembershipRejection>;
 
-/** A change of one server; several make one change of the configuration. */
+/** A change to one server. Several can be combined into one configuration change. */
 export type MemberChange =
-  /** Adds it, promotes a learner, or changes its address. */
+  /** Adds a voter, promotes a learner or changes a voter's address. */
   | { readonly kind: "add-voter"; readonly member: Member }
-  /** Adds it, demotes a voter, or changes its address. */
+  /** Adds a learner, demotes a voter or changes a learner's address. */
   | { readonly kind: "add-learner"; readonly member: Member }
   | { readonly kind: "remove"; readonly id: NodeId };
 
@@ -56,11 +58,11 @@ export interface PeerStatus {
   readonly match: LogIndex;
   readonly next: LogIndex;
   readonly state: ProgressState;
-  /** Answered within the current check-quorum period. */
+  /** Whether the peer responded in the current check-quorum period. */
   readonly recentActive: boolean;
   readonly inflightMessages: number;
   readonly inflightBytes: number;
-  /** Bytes of the snapshot that it is known to have, while in state "snapshot". */
+  /** Snapshot bytes that the peer is known to have. Defined only in the "snapshot" state. */
   readonly snapshotOffset: number | undefined;
 }
 
@@ -70,7 +72,10 @@ export interface RaftStatus {
   readonly term: Term;
   readonly vote: NodeId | undefined;
   readonly leader: NodeId | undefined;
-  /** Since a leader was heard from; undefined where it leads, heard from none, or knows it to be gone. */
+  /**
+   * Ticks since the last contact with a leader. Undefined on the leader, before any contact, or if the leader
+   * is gone.
+   */
   readonly silentTicks: number | undefined;
   readonly commit: LogIndex;
   readonly applied: LogIndex;

@@ -1,5 +1,4 @@
-// The four roles and the ways between them (figure 3.3): the only place where role, term and vote
-// change.
+// Transitions between the four roles (figure 3.3). Role, term and vote change only in this module.
 import { invariant } from "./errors.js";
 import { appendAsLeader, trackMembers } from "./leader-log.js";
 import { MAX_LEADERSHIP_PRIORITY } from "./options.js";
@@ -9,13 +8,16 @@ import { noteCampaignFailed, noteElected } from "./willingness.js";
 import { type Campaign, type RaftState, silentTicks } from "./state.js";
 import type { NodeId, Term } from "./types.js";
 
-/** Ticks over which servers that know their leader to be gone spread their campaigns. */
+/** Range of the random delay before campaigning when the leader is known to be gone. */
 const HASTENED_SPREAD_TICKS = 3;
-/** So many of them, in case that votes are split; then whole timeouts again, in case of slow votes. */
+/**
+ * Number of elections that use the short timeout, to allow for split votes. The full timeout applies after
+ * that, in case votes are slow.
+ */
 const HASTENED_ELECTIONS = 3;
 const NOTHING = new Uint8Array(0);
 
-/** Follows `leader` in `term`, or waits for one where it is undefined. */
+/** Becomes a follower in `term`. `leader` is undefined if it is not yet known. */
 export function becomeFollower(state: RaftState, term: Term, leader: NodeId | undefined): void {
   invariant(term >= state.term, "the term goes back");
   const wasFollower = state.role === "follower";
@@ -39,11 +41,11 @@ export function becomeFollower(state: RaftState, term: Term, leader: NodeId | un
   state.leader = leader;
   state.campaign = undefined;
   state.leadership = undefined;
-  // A follower's own wait goes on: a candidate that it does not vote for must not put it off.
+  // A follower keeps its timer, so a candidate that it does not vote for cannot delay its campaign.
   if (!wasFollower || leader !== undefined) resetElectionTimer(state);
 }
 
-/** Asks whether it would be elected, before it disturbs anyone with a new term (§9.6). */
+/** Starts a pre-vote, which checks that the server could win before it increments its term (§9.6). */
 export function becomePreCandidate(state: RaftState): void {
   invariant(state.role !== "leader", "a leader does not campaign");
   noteCampaignFailed(state);
@@ -62,7 +64,7 @@ export function becomePreCandidate(state: RaftState): void {
   state.hastenedElections = Math.max(0, state.hastenedElections - 1);
 }
 
-/** Votes for itself in a new term (§3.4); that vote counts once it is on disk. */
+/** Starts a new term and votes for itself (§3.4). The vote counts once it is on disk. */
 export function becomeCandidate(state: RaftState, isTakeover: boolean): void {
   invariant(state.role !== "leader", "a leader does not campaign");
   noteCampaignFailed(state);
@@ -78,7 +80,7 @@ export function becomeCandidate(state: RaftState, isTakeover: boolean): void {
   resetElectionTimer(state);
 }
 
-/** Leads the term that it won, and appends a noop so that it can commit (§6.4). */
+/** Becomes the leader and appends a no-op, so that it has an entry of its own term to commit (§6.4). */
 export function becomeLeader(state: RaftState): void {
   invariant(state.role === "candidate", "only a candidate is elected");
   noteElected(state);
@@ -104,7 +106,7 @@ export function becomeLeader(state: RaftState): void {
   appendAsLeader(state, "noop", [NOTHING]);
 }
 
-/** Gives its vote of this term, and the candidate time to win. */
+/** Records this term's vote and restarts the election timer to give the candidate time to win. */
 export function grantVote(state: RaftState, candidate: NodeId): void {
   invariant(state.vote === undefined || state.vote === candidate, "a second vote in one term");
   state.vote = candidate;
@@ -113,8 +115,8 @@ export function grantVote(state: RaftState, candidate: NodeId): void {
 }
 
 /**
- * Draws a new timeout. A less willing server waits up to one minimum timeout longer, so that a more
- * willing one campaigns first.
+ * Picks a new random election timeout. A lower priority adds up to one minimum timeout, so that higher-priority
+ * servers campaign first.
  */
 export function resetElectionTimer(state: RaftState): void {
   const { electionTicks } = state.config;
@@ -125,7 +127,10 @@ export function resetElectionTimer(state: RaftState): void {
       : electionTicks + spread(state, electionTicks);
 }
 
-/** The leader is gone: what is still waited for is the heartbeat that it would send if it lived. */
+/**
+ * Shortens the election timeout when the leader is reported gone. It still leaves time for one heartbeat, in
+ * case the report is wrong.
+ */
 export function hastenElections(state: RaftState): void {
   state.hastenedElections = HASTENED_ELECTIONS;
   state.electionTimeout = Math.min(state.electionTimeout, hastenedTimeout(state));
@@ -135,7 +140,7 @@ function hastenedTimeout(state: RaftState): number {
   return state.config.heartbeatTicks + 1 + spread(state, HASTENED_SPREAD_TICKS);
 }
 
-/** A draw from [0, ticks); up to as much again where unwilling to lead. */
+/** A random delay in [0, ticks), plus up to `ticks` more for a low leadership priority. */
 function spread({ config, leadershipPriority }: RaftState, ticks: number): number {
   const reluctance = 1 - leadershipPriority / MAX_LEADERSHIP_PRIORITY;
   return Math.floor(config.random() * ticks) + Math.round(reluctance * ticks);

@@ -1,5 +1,5 @@
-// The follower's side of InstallSnapshot (chapter 5): takes chunks in order, says where to go on, and
-// puts the whole in place of its log once it is on disk and checked.
+// The follower's side of InstallSnapshot (chapter 5). It accepts chunks in order and reports the next offset.
+// The snapshot replaces the log once it is durable and verified.
 import { invariant } from "./errors.js";
 import { hearFromLeader } from "./leader-contact.js";
 import type { SnapshotChunk, SnapshotResponse } from "./message.js";
@@ -12,7 +12,7 @@ export function handleSnapshotChunk(state: RaftState, message: SnapshotChunk): v
   const { log, outbox, receiving } = state;
   if (receiving.installing !== undefined) return;
   if (log.commit >= meta.index || log.matches(meta.index, meta.term)) {
-    // The log has all of it: what a snapshot covers is committed.
+    // The log already has everything that the snapshot covers, and those entries are committed.
     log.commitTo(meta.index);
     receiving.partial = undefined;
     respond(state, message, meta, { kind: "installed", matchIndex: log.commit });
@@ -23,7 +23,7 @@ export function handleSnapshotChunk(state: RaftState, message: SnapshotChunk): v
     respond(state, message, meta, { kind: "progress", nextOffset: expected });
     return;
   }
-  // The chunk before this one is not even handed out yet: this one comes again.
+  // The previous chunk has not been passed to the driver yet. The leader will resend this one.
   if (outbox.chunk !== undefined && offset > 0) return;
   outbox.chunk = { meta, offset, data, done };
   const nextOffset = offset + data.byteLength;
@@ -37,7 +37,7 @@ export function handleSnapshotChunk(state: RaftState, message: SnapshotChunk): v
   }
 }
 
-/** The whole is durable: the snapshot is the log's beginning, and the state machine's state. */
+/** Resets the log to the durable snapshot and asks the driver to restore the state machine from it. */
 export function finishInstall(state: RaftState): void {
   const { installing } = state.receiving;
   invariant(installing !== undefined, "a snapshot was installed that nobody sent");
@@ -52,7 +52,7 @@ export function finishInstall(state: RaftState): void {
   respond(state, sender, meta, { kind: "installed", matchIndex: meta.index });
 }
 
-/** It did not match its checksum: the log stays as it was, the leader starts again. */
+/** Handles a checksum mismatch. The log is unchanged, and the leader restarts the transfer. */
 export function abandonInstall(state: RaftState): void {
   const { installing } = state.receiving;
   invariant(installing !== undefined, "a snapshot was refused that nobody sent");

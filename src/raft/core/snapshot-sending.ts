@@ -1,12 +1,12 @@
-// The leader's side of InstallSnapshot (chapter 5): chunk by chunk, each waiting for the answer to
-// the one before, while everything else goes on. The follower says where to go on.
+// The leader's side of InstallSnapshot (chapter 5). One chunk is in flight at a time, and each response gives
+// the next offset. Other work continues during the transfer.
 import { progressOf } from "./leader-log.js";
 import type { SnapshotResponse } from "./message.js";
 import type { Progress, SnapshotTransfer } from "./progress.js";
 import type { RaftState } from "./state.js";
 import type { LogIndex, NodeId } from "./types.js";
 
-/** Sends the next chunk, if the last one was answered; starts a transfer where none is under way. */
+/** Sends the next chunk unless one is in flight. Starts a transfer if necessary. */
 export function maybeSendSnapshot(state: RaftState, id: NodeId, progress: Progress): void {
   if (progress.snapshot === undefined && !maybeStart(state, progress)) return;
   const transfer = progress.snapshot;
@@ -15,7 +15,7 @@ export function maybeSendSnapshot(state: RaftState, id: NodeId, progress: Progre
   const data = state.log.snapshotChunk(meta, offset, state.config.snapshotChunkBytes);
   const end = offset + (data?.byteLength ?? 0);
   if (data === undefined || (end === offset && offset < meta.sizeBytes)) {
-    // Replaced by a newer one meanwhile: find out anew what the follower needs.
+    // A newer snapshot replaced this one. Probe again to find out what the follower needs.
     progress.becomeProbe();
     return;
   }
@@ -36,13 +36,13 @@ export function maybeSendSnapshot(state: RaftState, id: NodeId, progress: Progre
 
 function maybeStart(state: RaftState, progress: Progress): boolean {
   const meta = state.log.snapshot();
-  // One that does not answer would only hold an old snapshot up.
+  // An unresponsive follower would only keep an old snapshot from being replaced.
   if (meta === undefined || !progress.recentActive) return false;
   progress.becomeSnapshot(meta);
   return true;
 }
 
-/** Returns up to where the follower's log is known to match, once it is installed. */
+/** Returns the follower's match index once it has installed the snapshot. */
 export function handleSnapshotResponse(
   state: RaftState,
   message: SnapshotResponse,
@@ -59,7 +59,7 @@ export function handleSnapshotResponse(
   if (result.kind === "corrupt") startAgainLater(transfer);
   else if (result.nextOffset === transfer.awaitedEnd) goOnAt(transfer, result.nextOffset);
   else if (result.nextOffset !== transfer.offset) {
-    // Elsewhere than thought: it started again, or had a part of it from before.
+    // The follower is at an unexpected offset. It restarted, or already had part of the snapshot.
     goOnAt(transfer, Math.min(result.nextOffset, transfer.meta.sizeBytes));
   }
   return undefined;
@@ -70,14 +70,17 @@ function goOnAt(transfer: SnapshotTransfer, offset: number): void {
   transfer.awaitedEnd = undefined;
 }
 
-/** Not at once: were it this server's copy that is damaged, it would be sent for ever. */
+/**
+ * Restarts the transfer after a timeout. If the leader's own copy is corrupt, an immediate retry would resend
+ * it in a tight loop.
+ */
 function startAgainLater(transfer: SnapshotTransfer): void {
   transfer.offset = 0;
   transfer.awaitedEnd = 0;
   transfer.awaitedTicks = 0;
 }
 
-/** Sends a chunk again that was not answered for an election timeout. */
+/** Resends a chunk that got no response within an election timeout. */
 export function tickSnapshots(state: RaftState): void {
   const { leadership } = state;
   if (leadership === undefined) return;

@@ -1,4 +1,4 @@
-// The state that the duties of the protocol share. Roles change only in roles.ts.
+// The state shared by all modules of the core. Roles change only in roles.ts.
 import { isVoter } from "./membership.js";
 import type { MembershipLog } from "./membership-log.js";
 import type { Message } from "./message.js";
@@ -17,31 +17,34 @@ export interface RaftState {
   readonly outbox: Outbox;
   readonly disk: DiskState;
 
-  /** Only grows. */
+  /** Never decreases. */
   term: Term;
-  /** Set at most once a term. */
+  /** Set at most once per term. */
   vote: NodeId | undefined;
   role: Role;
-  /** Of `term`, where known. */
+  /** The leader of `term`, if known. */
   leader: NodeId | undefined;
 
   /** Ticks since this server last heard from a leader, granted a vote, or campaigned. */
   electionElapsed: number;
   /**
-   * Drawn anew for each election, in [electionTicks, 2 * electionTicks) and more where unwilling; a
-   * few ticks where the election is hastened.
+   * Randomized for each election in [electionTicks, 2 * electionTicks), plus more for a low priority. Only a
+   * few ticks if the leader is known to be gone.
    */
   electionTimeout: number;
-  /** Elections that need no whole timeout: the leader is known to be gone, and no other was heard. */
+  /**
+   * Remaining elections that use the short timeout. Set when the leader is gone, and cleared when a leader is
+   * heard from.
+   */
   hastenedElections: number;
-  /** Added to the timeouts for silence while servers are short of CPU time. */
+  /** Extends the election and check-quorum timeouts while servers are short of CPU time. */
   slackTicks: number;
   /** Ticks since a leader was heard from; Infinity before the first time (§4.2.3). */
   leaderContactElapsed: number;
   leadershipPriority: number;
-  /** Elections that a leader asked for and that this server did not win; see willingness.ts. */
+  /** Backoff after leadership transfers to this server have failed. See willingness.ts. */
   readonly takeover: { failures: number; declinesForTicks: number };
-  /** Furthest entry that was acknowledged to the leader of that term, as that member. */
+  /** The highest index acknowledged to the leader, with the term and `admittedAt` of that acknowledgement. */
   acknowledged: {
     readonly term: Term;
     readonly admittedAt: LogIndex | undefined;
@@ -50,7 +53,7 @@ export interface RaftState {
 
   /** Defined if and only if the role is candidate or pre-candidate. */
   campaign: Campaign | undefined;
-  /** Only while no leader is known. */
+  /** Defined only while no leader is known. */
   catchUp: CatchUp | undefined;
   /** Defined if and only if the role is leader. */
   leadership: Leadership | undefined;
@@ -58,57 +61,57 @@ export interface RaftState {
   readonly receiving: SnapshotReception;
 }
 
-/** What was handed out for writing, and what of it is done. */
+/** Tracks the writes passed to the driver. */
 export interface DiskState {
   nextSequence: number;
-  /** As last handed out. */
+  /** The hard state of the latest write. */
   written: HardState;
-  /** Handed out and not yet done, oldest first. */
+  /** Writes in flight, oldest first. */
   readonly writes: {
     readonly sequence: number;
     readonly term: Term;
     readonly vote: NodeId | undefined;
-    /** Its last chunk is in that write. */
+    /** The snapshot whose last chunk is in this write. */
     readonly installs: SnapshotMeta | undefined;
   }[];
-  /** Ticks since a write was last done, while any is under way. */
+  /** Ticks with a write in flight since the last write finished. */
   standingTicks: number;
   lastSoftState: SoftState;
 }
 
 export interface Campaign {
-  /** Term that is campaigned for: the own one, or the next in a pre-vote. */
+  /** The current term, or the next term during a pre-vote. */
   readonly term: Term;
   readonly votes: Map<NodeId, boolean>;
-  /** The old leader asked for it (§3.10). */
+  /** Whether the election is part of a leadership transfer (§3.10). */
   readonly isTakeover: boolean;
 }
 
-/** The log of a voter that refused this server, on its way; see catch-up.ts. */
+/** The state of fetching entries from a voter that rejected this server. See catch-up.ts. */
 export type CatchUp =
   | CatchUpAsking
-  /** Adopted, and not yet on disk up to there. */
+  /** The entries are adopted but not yet durable up to `through`. */
   | { readonly kind: "writing"; readonly through: LogIndex };
 
 export interface CatchUpAsking {
   readonly kind: "asking";
   readonly voter: NodeId;
-  /** They refused as well, and are asked where `voter` cannot help. */
+  /** Other voters that offered their logs, to ask if `voter` cannot help. */
   readonly others: NodeId[];
-  /** Entry of the own log that `gathered` follows; commit <= baseIndex <= lastIndex. */
+  /** The local entry that `gathered` follows. commit <= baseIndex <= lastIndex. */
   readonly baseIndex: LogIndex;
   readonly baseTerm: Term;
-  /** Not more up to date than the own log. */
+  /** Entries received so far, which are not yet more up to date than the local log. */
   readonly gathered: Entry[];
   gatheredBytes: number;
 }
 
 export interface Leadership {
-  /** Every other member, and removed ones that are not yet told. */
+  /** All other members, plus removed ones that have not yet learned of their removal. */
   readonly peers: Map<NodeId, Progress>;
-  /** Index of the noop that began the term. */
+  /** Index of the no-op that started the term. */
   readonly termStart: LogIndex;
-  /** Something may be there to send to followers. */
+  /** Whether there may be something to send to followers. */
   replicationDue: boolean;
   heartbeatElapsed: number;
   quorumElapsed: number;
@@ -125,7 +128,7 @@ export interface LeadershipTransfer {
   timeoutNowSent: boolean;
 }
 
-/** Proposals of this leader that wait for their commit, one record per call of `propose`. */
+/** The leader's uncommitted proposals, one record per call of `propose`. */
 export interface UncommittedProposals {
   readonly batches: { readonly lastIndex: LogIndex; readonly bytes: number }[];
   bytes: number;
@@ -136,11 +139,11 @@ export interface ReadRequest {
   readonly from: NodeId;
 }
 
-/** Reads that wait for a quorum to say that this server still leads (§6.4). */
+/** Reads waiting for a quorum to confirm leadership (§6.4). */
 export interface ReadRounds {
   /** Not yet part of a round. */
   waiting: ReadRequest[];
-  /** Under way, ascending. */
+  /** Rounds in flight, oldest first. */
   readonly rounds: {
     readonly round: number;
     readonly readIndex: LogIndex;
@@ -152,22 +155,25 @@ export interface ReadRounds {
 }
 
 export interface ForwardedReads {
-  /** By the number that they travel under; `elapsed` in ticks. */
+  /** Keyed by the ID sent to the leader. `elapsed` is in ticks. */
   readonly pending: Map<number, { readonly requestId: number; elapsed: number }>;
   nextNumber: number;
 }
 
-/** Whom an answer goes to, and as which member this server gives it. */
+/** The recipient of a response, and the `admittedAt` to echo. */
 export type Sender = Pick<Message, "from" | "admittedAt">;
 
 export interface SnapshotReception {
-  /** The part that has come in. */
+  /** The snapshot being received. */
   partial: { readonly meta: SnapshotMeta; readonly nextOffset: number } | undefined;
-  /** Whole, on its way to the disk: until then the log must not change. */
+  /** A complete snapshot that is being written. The log must not change until the write finishes. */
   installing: { readonly meta: SnapshotMeta; readonly sender: Sender } | undefined;
 }
 
-/** Ticks since a leader was heard from; undefined where none was, or where it is known to be gone. */
+/**
+ * Ticks since the last contact with a leader. Undefined on the leader, before any contact, or if the leader is
+ * gone.
+ */
 export function silentTicks({ role, leaderContactElapsed }: RaftState): number | undefined {
   return role !== "leader" && Number.isFinite(leaderContactElapsed)
     ? leaderContactElapsed
@@ -175,9 +181,9 @@ export function silentTicks({ role, leaderContactElapsed }: RaftState): number |
 }
 
 /**
- * May campaign: it votes in the configuration in force, or in the one before while that one may
- * still come back. A server that is being removed may be the only one whose log is complete enough
- * (§4.2.2).
+ * Whether this server may campaign. It must be a voter in the current configuration, or in the previous one
+ * while the current one is uncommitted. A server that is being removed may be the only one whose log is up to
+ * date enough to win (§4.2.2).
  */
 export function isPromotable(state: RaftState): boolean {
   if (state.receiving.installing !== undefined) return false;

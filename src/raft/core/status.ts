@@ -1,4 +1,4 @@
-// The state for those who look on: metrics, the dashboard, tests.
+// Reports the core's status for metrics, the dashboard and tests.
 import type { PeerStatus, RaftStatus } from "./results.js";
 import { type RaftState, silentTicks } from "./state.js";
 

@@ -1,4 +1,4 @@
-// What becomes of a message: its term is compared first (§3.3), then it goes to the duty it is for.
+// Handles incoming messages. It compares terms first (§3.3), then dispatches by message kind.
 import { handleAppendRequest } from "./append-entries.js";
 import { handleCatchUpRequest, handleCatchUpResponse } from "./catch-up.js";
 import { maybeCommit } from "./commit.js";
@@ -19,7 +19,7 @@ import { willingness } from "./willingness.js";
 import type { Message, SnapshotResponse } from "./message.js";
 import type { RaftState } from "./state.js";
 
-/** Takes in one message. Throws `InvariantViolation` for what a correct cluster never sends. */
+/** Handles one message. Throws `InvariantViolation` for one that a correct cluster never sends. */
 export function stepMessage(state: RaftState, message: Message): void {
   if (message.to !== state.id || message.from === state.id) return;
   if (message.term > state.term && !admitsTerm(state, message)) return;
@@ -30,7 +30,10 @@ export function stepMessage(state: RaftState, message: Message): void {
   dispatch(state, message);
 }
 
-/** A newer term was seen: follows it, unless it is on trial, or asked for against a live leader. */
+/**
+ * Handles a message with a higher term, and returns whether to process it. The server adopts the term, except
+ * from a pre-vote or from a request that would disrupt a live leader.
+ */
 function admitsTerm(state: RaftState, message: Message): boolean {
   switch (message.kind) {
     case "vote-request":
@@ -62,8 +65,8 @@ function admitsTerm(state: RaftState, message: Message): boolean {
 }
 
 /**
- * From a former term. A deposed leader must hear of the new term, else it could hold on to followers
- * of its own while this server, whose term it cannot reach, stays cut off.
+ * Handles a message from an earlier term. A stale leader must learn of the new term. Otherwise it could keep
+ * leading the others while this server, with its higher term, stays excluded.
  */
 function respondToStale(state: RaftState, message: Message): void {
   const envelope = { from: state.id, to: message.from, term: state.term };
@@ -96,7 +99,7 @@ function respondToStale(state: RaftState, message: Message): void {
       });
       return;
     case "vote-response":
-      // The refusal of a pre-vote by a server that is behind in its term is a refusal still.
+      // A pre-vote rejection counts even if the voter's term is behind.
       if (message.preVote && !message.granted) handleVoteResponse(state, message);
       return;
     case "catch-up-request":
@@ -160,12 +163,12 @@ function noteSnapshotResponse(state: RaftState, message: SnapshotResponse): void
   if (installed === undefined) return;
   const { progress, match } = installed;
   const advanced = noteMatch(state, progress, match);
-  // The log was compacted past it meanwhile: it needs a newer one.
+  // The log was compacted past this snapshot in the meantime, so the follower needs a newer one.
   if (progress.state === "snapshot") progress.becomeProbe();
   if (advanced) noteAdvance(state);
 }
 
-/** More of a follower's log is known to match. */
+/** Runs after a follower's match index advances. */
 function noteAdvance(state: RaftState): void {
   maybeCommit(state);
   maybeSendTimeoutNow(state);

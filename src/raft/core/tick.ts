@@ -1,4 +1,4 @@
-// What time brings: elections that are due, heartbeats, a leader's check that it still has a quorum.
+// Timer-driven work: election timeouts, heartbeats and check-quorum.
 import { maybeCampaign } from "./election.js";
 import { broadcastHeartbeat } from "./heartbeat.js";
 import { maybeHandOver, tickTransfer } from "./leadership-transfer.js";
@@ -12,7 +12,9 @@ import type { Leadership, RaftState } from "./state.js";
 
 const SLACK_PER_HEARTBEAT = 4;
 
-/** Units of time have passed since the last call: one, or more where it comes late. */
+/**
+ * Advances the timers. `passed` is the number of ticks since the last call, more than 1 if the call is late.
+ */
 export function tick(state: RaftState, passed: number): void {
   tickWillingness(state);
   const { leadership } = state;
@@ -31,7 +33,7 @@ function tickFollower(state: RaftState): void {
 
 function tickLeader(state: RaftState, leadership: Leadership, passed: number): void {
   state.leaderContactElapsed += 1;
-  // At most half a period at once, so that answers that wait to be read are heard before the next look.
+  // Count at most half a period per call, so that queued responses are read before the next check.
   leadership.quorumElapsed += Math.min(passed, state.config.electionTicks / 2);
   if (leadership.quorumElapsed >= state.config.electionTicks) {
     if (hasQuorum(state, leadership)) {
@@ -50,7 +52,10 @@ function tickLeader(state: RaftState, leadership: Leadership, passed: number): v
   if (leadership.heartbeatElapsed >= heartbeatInterval(state)) broadcastHeartbeat(state);
 }
 
-/** Heartbeats cost CPU time too. They stay within half a timeout, for followers without slack. */
+/**
+ * Slack also lengthens the heartbeat interval, to save CPU time. The interval stays within half an election
+ * timeout, because followers may have no slack.
+ */
 function heartbeatInterval({ config, slackTicks }: RaftState): number {
   const stretched = Math.min(slackTicks / SLACK_PER_HEARTBEAT, config.electionTicks / 2);
   return Math.max(config.heartbeatTicks, Math.floor(stretched));
@@ -66,7 +71,7 @@ function startQuorumPeriod(state: RaftState, leadership: Leadership): void {
   }
 }
 
-/** Check-quorum (§6.2): only answers count, since a link may work in one direction alone. */
+/** Check-quorum (§6.2). Only responses count, because a link may work in one direction only. */
 function hasQuorum(state: RaftState, { peers }: Leadership): boolean {
   if (!state.config.checkQuorum) return true;
   const active = quorumVote(state.memberships.current.quorum, (id) => {

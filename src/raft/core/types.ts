@@ -1,15 +1,15 @@
-// The words of the protocol: branded numbers and names, log entries, hard state, snapshots.
+// Raft's basic types: terms, indexes, node IDs, entries, hard state, configurations and snapshots.
 
 declare const brand: unique symbol;
 type Branded<T, Name extends string> = T & { readonly [brand]: Name };
 
 /** Election term (§3.3); 0 before the first election. */
 export type Term = Branded<number, "Term">;
-/** Position in the log; the first entry has 1, 0 stands for "before the log". */
+/** A position in the log. The first entry has index 1, and 0 means "before the log". */
 export type LogIndex = Branded<number, "LogIndex">;
 /**
- * Name of a server, unique in its cluster. One whose log is lost may come back under it only once
- * its removal is committed: it has forgotten what it acknowledged and whom it voted for.
+ * A server's ID, unique in its cluster. A server that lost its log has forgotten its votes and
+ * acknowledgements, so it may reuse its ID only after its removal has committed.
  */
 export type NodeId = Branded<string, "NodeId">;
 
@@ -18,9 +18,11 @@ export const logIndex = (value: number): LogIndex => value as LogIndex;
 export const nodeId = (value: string): NodeId => value as NodeId;
 
 /**
- * What an entry carries. "noop" is what a leader appends first in its term (§6.4), "command" is the
- * state machine's, opaque to Raft, and "membership" is a whole configuration (§4.3) as
- * `encodeMembership` wrote it.
+ * The kind of a log entry:
+ *
+ * - "command": data for the state machine, opaque to Raft.
+ * - "noop": the first entry that a leader appends in its term (§6.4).
+ * - "membership": a complete configuration (§4.3), encoded by `encodeMembership`.
  */
 export type EntryKind = "command" | "noop" | "membership";
 
@@ -32,38 +34,39 @@ export interface Entry {
   readonly data: Uint8Array;
 }
 
-/** What must be on disk before a vote or an acknowledgement leaves (figure 3.1, persistent state). */
+/** State that must be durable before a vote or acknowledgement is sent (figure 3.1, persistent state). */
 export interface HardState {
   readonly term: Term;
   /** Candidate that received this server's vote in `term`, if any. */
   readonly vote: NodeId | undefined;
   /**
-   * Known committed. Not needed for safety (§3.8), kept so that a restart applies at once; may be
-   * behind.
+   * A commit index, possibly stale. Safety does not need it (§3.8), but it lets a restarted server apply
+   * entries immediately.
    */
   readonly commit: LogIndex;
 }
 
-/** A server of the configuration. */
+/** A server in a configuration. */
 export interface Member {
   readonly id: NodeId;
-  /** Opaque to Raft: where the layer above reaches it. */
+  /** The server's network address. Opaque to Raft. */
   readonly address: string;
   /**
-   * Tells the log that stands for the name now from those before it, which were removed: a later one has
-   * a higher number. Opaque to Raft, too; undefined stands for 0.
+   * Distinguishes this member from removed members that had the same ID. Later ones have higher numbers. Opaque
+   * to Raft. Undefined means 0.
    */
   readonly incarnation?: number | undefined;
 }
 
 /**
- * A cluster configuration. In force as soon as it is appended, committed or not (§4.1).
+ * A cluster configuration. It takes effect as soon as it is appended, whether or not it is committed (§4.1).
  *
- * `voters` are the servers that vote and count in the new configuration. While `outgoing` is not
- * empty the configuration is joint: every decision needs a majority of `voters` and a majority of
- * `outgoing` (§4.3). Learners receive the log, and neither vote nor count (§4.2.1). No server is
- * both a voter (incoming or outgoing) and a learner; one that is to be demoted is in `outgoing`,
- * and in `learnersNext` until the joint configuration is left.
+ * `voters` are the voters of the new configuration. If `outgoing` is not empty, the configuration is joint, and
+ * every decision needs a majority of both `voters` and `outgoing` (§4.3). Learners receive the log but do not
+ * vote or count toward a quorum (§4.2.1).
+ *
+ * No server is both a voter and a learner. A voter being demoted is in `outgoing` and `learnersNext` until the
+ * joint configuration ends.
  */
 export interface Membership {
   readonly voters: readonly Member[];
@@ -72,11 +75,11 @@ export interface Membership {
   readonly learnersNext: readonly Member[];
 }
 
-/** Identity of a snapshot: the state machine's state after applying `index`. */
+/** Describes a snapshot of the state machine after applying `index`. */
 export interface SnapshotMeta {
   readonly index: LogIndex;
   readonly term: Term;
-  /** The configuration in force at `index`. */
+  /** The configuration in effect at `index`. */
   readonly membership: Membership;
   readonly sizeBytes: number;
   /** CRC-32C of the whole content. */

@@ -1,19 +1,23 @@
-// How willing a server is to lead. One that was asked to take over and was not elected says "not at
-// all" for a while: it may reach its leader and no majority, and would else be asked, and depose that
-// leader by the term of its election, again and again. So does one whose disk stands still: leading,
-// it could commit by the others' disks and would apply, and answer, nothing.
+// Computes a server's effective leadership priority, which drops to 0 in two cases:
+//
+// - A leadership transfer to it recently failed. It may reach the leader but not a majority, and each new
+//   attempt would depose the leader again.
+// - Its disk has stalled. As leader it could commit using the followers' disks, but could not apply entries or
+//   respond.
 import type { RaftState } from "./state.js";
 
 /**
- * Election timeouts for which it declines at first, and twice as many each further time: longer than it
- * takes until six others were asked and have failed as well.
+ * Initial backoff after a failed transfer, in election timeouts. It doubles with each failure, and outlasts
+ * failed transfers to six other servers.
  */
 const FIRST_DECLINE_TIMEOUTS = 64;
 const MAX_DOUBLINGS = 4;
-/** Election timeouts without the end of a write after which a disk counts as standing still. */
+/** A disk counts as stalled after this many election timeouts without a finished write. */
 const STANDING_TIMEOUTS = 2;
 
-/** What heartbeat responses tell the leader, and what a leader goes by itself. */
+/**
+ * The effective priority. Followers report it in heartbeat responses, and the leader compares it with its own.
+ */
 export function willingness(state: RaftState): number {
   const isDeclining = state.takeover.declinesForTicks > 0 || isDiskStanding(state);
   return isDeclining ? 0 : state.leadershipPriority;
@@ -23,7 +27,7 @@ function isDiskStanding({ disk, config, slackTicks }: RaftState): boolean {
   return disk.standingTicks >= STANDING_TIMEOUTS * config.electionTicks + slackTicks;
 }
 
-/** A campaign is over that did not make this server the leader. */
+/** Starts the backoff if the failed campaign was part of a leadership transfer. */
 export function noteCampaignFailed({ campaign, takeover, config }: RaftState): void {
   if (campaign?.isTakeover !== true) return;
   const timeouts = FIRST_DECLINE_TIMEOUTS * 2 ** Math.min(takeover.failures, MAX_DOUBLINGS);
@@ -31,7 +35,7 @@ export function noteCampaignFailed({ campaign, takeover, config }: RaftState): v
   takeover.failures += 1;
 }
 
-/** It was elected, so that it reaches a majority. */
+/** Clears the backoff, because winning shows that this server can reach a majority. */
 export function noteElected({ takeover }: RaftState): void {
   takeover.failures = 0;
   takeover.declinesForTicks = 0;

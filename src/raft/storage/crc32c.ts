@@ -42,8 +42,8 @@ function buildTables(): Int32Array {
 }
 
 /**
- * Checksum of bytes [start, end), continuing `previous`, the checksum of what came before (0 for
- * nothing): `crc32c(b, crc32c(a))` equals `crc32c(a + b)`.
+ * Returns the checksum of bytes [start, end). `previous` is the checksum of the preceding data, so `crc32c(b,
+ * crc32c(a))` equals `crc32c(a + b)`.
  */
 export function crc32c(
   bytes: Uint8Array,
@@ -55,7 +55,7 @@ export function crc32c(
     native ??= loadNative();
     if (native !== "none") return native(bytes.subarray(start, end), previous);
   }
-  // The defaults are never taken; measured, they cost nothing.
+  // The `?? 0` fallbacks are never used and have no measurable cost.
   let crc = ~previous;
   let at = start;
   for (; at + SLICES <= end; at += SLICES) {

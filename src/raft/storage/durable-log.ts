@@ -1,4 +1,4 @@
-// What the driver needs of a disk: the core's reader, and writes that are durable when they resolve.
+// The driver's interface to storage: the core's reader, plus writes that are durable when they resolve.
 import type {
   HardState,
   LogIndex,
@@ -8,33 +8,33 @@ import type {
   Write,
 } from "../core/index.js";
 
-/** How a write ended; the disk failing is an error instead. */
+/** The result of a write. A disk failure is thrown instead. */
 export type WriteOutcome = "durable" | "snapshot-corrupt";
 
 export interface DurableLog extends LogReader {
-  /** As found at start; undefined terms and votes of a new server are 0 and none. */
+  /** The hard state found at startup. A new server has term 0 and no vote. */
   readonly hardState: HardState;
   /** The configuration that the cluster was bootstrapped with; empty on a server that joins. */
   readonly membership: Membership;
-  /** Aborted, with the reason, where nothing may be written any more; the node ends then. */
+  /** Aborted, with the reason, if writing is no longer allowed. The node then stops. */
   readonly lost?: AbortSignal;
   /**
-   * Makes the writes durable, in order, with one sync. Not called again before it has resolved.
-   * Rejects where the disk failed: nothing may be written after that.
+   * Makes the writes durable, in order, with one sync. Calls must not overlap. Rejects if the disk fails, and
+   * nothing may be written after that.
    */
   write(writes: readonly Write[]): Promise<readonly WriteOutcome[]>;
   /**
-   * Makes a snapshot of this server's own state machine the newest one; one call at a time, also
-   * while writes go on. Where a newer one was received meanwhile, that one stays and is the result.
-   * Rejects with what `content` throws, nothing being changed then, or where the disk failed.
+   * Saves a snapshot of the local state machine. Calls must not overlap, but may run alongside writes. If a
+   * newer snapshot arrives in the meantime, that one is kept and returned. Rejects if the disk fails, or if
+   * `content` throws, in which case nothing changes.
    */
   saveSnapshot(
     subject: Omit<SnapshotMeta, "sizeBytes" | "checksum">,
     content: AsyncIterable<Uint8Array>,
   ): Promise<SnapshotMeta>;
   /**
-   * Drops entries up to `upTo`, as far as it is worth it, never past the snapshot, and none of the
-   * newest `keepTailEntries`. May be called while a write or a snapshot is under way.
+   * Drops entries up to `upTo`, possibly fewer. Never drops entries after the snapshot or the newest
+   * `keepTailEntries`. May be called during a write or a snapshot.
    */
   compact(upTo: LogIndex, keepTailEntries: number): Promise<void>;
 }

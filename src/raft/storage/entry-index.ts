@@ -1,12 +1,12 @@
-// Where each entry of the log stands on disk: a few numbers an entry in typed arrays, so that a
-// million entries cost tens of megabytes and no garbage.
+// Maps log indexes to positions on disk. It uses typed arrays, so a million entries take tens of megabytes and
+// create no garbage.
 
 export interface EntryPlace {
   readonly term: number;
   /** Sequence number of the segment. */
   readonly segment: number;
   readonly offset: number;
-  /** Of the whole record. */
+  /** Length of the whole record. */
   readonly lengthBytes: number;
 }
 
@@ -28,7 +28,7 @@ export class EntryIndex {
     return this.#firstIndex;
   }
 
-  /** firstIndex - 1 where empty. */
+  /** firstIndex - 1 if the log is empty. */
   get lastIndex(): number {
     return this.#firstIndex + this.#count - 1;
   }
@@ -50,7 +50,7 @@ export class EntryIndex {
     };
   }
 
-  /** What the entries of [from, to) take on disk, as far as they are held. */
+  /** Size on disk of the entries in [from, to) that the log holds. */
   sizeBytes(from: number, to: number): number {
     const [first, end] = [Math.max(from, this.#firstIndex), Math.min(to, this.lastIndex + 1)];
     let bytes = 0;
@@ -58,7 +58,7 @@ export class EntryIndex {
     return bytes;
   }
 
-  /** Puts an entry at `index`; what stands there or after is dropped. */
+  /** Puts an entry at `index`, dropping any existing entries from there onward. */
   put(index: number, term: number, segment: number, offset: number, lengthBytes: number): void {
     if (index < this.#firstIndex || index > this.lastIndex + 1) {
       const held = `${this.#firstIndex}..${this.lastIndex}`;
@@ -74,7 +74,7 @@ export class EntryIndex {
     this.#count += 1;
   }
 
-  /** Drops what is before `index`, which is at most lastIndex + 1. */
+  /** Drops the entries before `index`, which is at most lastIndex + 1. */
   dropBefore(index: number): void {
     if (index <= this.#firstIndex) return;
     const termBefore = this.term(index - 1);
@@ -85,7 +85,7 @@ export class EntryIndex {
     this.#firstIndex = index;
   }
 
-  /** Empties it; the next entry is `firstIndex`, and the one before it was of `termBefore`. */
+  /** Empties the index. The next entry gets `firstIndex`, and the one before it has term `termBefore`. */
   reset(firstIndex: number, termBefore: number): void {
     this.#head = 0;
     this.#count = 0;
@@ -101,7 +101,7 @@ export class EntryIndex {
     return this.#head + index - this.#firstIndex;
   }
 
-  /** Moves what is held to the front of arrays twice as large as it. */
+  /** Moves the entries to the front of new arrays with room for twice as many. */
   #makeRoom(): void {
     const capacity = Math.max(INITIAL_CAPACITY, 2 * this.#count);
     const [from, to] = [this.#head, this.#head + this.#count];

@@ -1,6 +1,6 @@
-// What can go wrong with a server's data folder. Each message is one line that says what to do.
+// Errors of the data directory. Each message is one line and includes the remedy.
 
-/** Thrown at open, or by a read, where bytes that were durable are not what was written. */
+/** Thrown on open or read if durable data differs from what was written. */
 export class LogCorrupt extends Error {
   override readonly name = "LogCorrupt";
 
@@ -17,7 +17,7 @@ export class LogCorrupt extends Error {
   }
 }
 
-/** Thrown at open where a part of what this server once promised to keep is gone as a whole. */
+/** Thrown on open if files of the server's persistent state are missing. */
 export class StateLost extends Error {
   override readonly name = "StateLost";
 
@@ -32,14 +32,14 @@ export class StateLost extends Error {
   }
 }
 
-/** Thrown at open where a process that lives uses the folder, on this host or elsewhere. */
+/** Thrown on open if a live process, on any host, is using the directory. */
 export class DataFolderLocked extends Error {
   override readonly name = "DataFolderLocked";
 
   constructor(
     readonly dir: string,
     readonly pid: number,
-    /** The process as it is told to people. */
+    /** A human-readable description of the process. */
     readonly holder: string,
   ) {
     super(`${dir} is in use by ${holder}: stop that process, or choose another data directory`);
@@ -47,8 +47,8 @@ export class DataFolderLocked extends Error {
 }
 
 /**
- * Another process has taken the folder, while this one stood still for so long that it was taken for
- * dead, or somebody removed its lock. Nothing was written since, and nothing may be.
+ * The directory lock was removed, or another process took it while this one was stalled. Nothing has been
+ * written since, and nothing may be.
  */
 export class DataFolderLost extends Error {
   override readonly name = "DataFolderLost";
@@ -63,8 +63,8 @@ export class DataFolderLost extends Error {
 }
 
 /**
- * The disk failed a write or a sync. What reached the disk is unknown then, so nothing is tried
- * again: every later write rejects with the same error.
+ * A write or sync failed. The state of the disk is then unknown, so nothing is retried and every later write
+ * rejects with the same error.
  */
 export class StorageFailure extends Error {
   override readonly name = "StorageFailure";

@@ -1,4 +1,4 @@
-// The few things that the log asks of a file system, so that tests can let each of them fail.
+// The file system operations that storage uses, behind an interface so that tests can inject failures.
 import { existsSync, readSync, writeSync } from "node:fs";
 import { type FileHandle, mkdir, open, readdir, rename, unlink, utimes } from "node:fs/promises";
 import { createRequire } from "node:module";
@@ -6,23 +6,23 @@ import path from "node:path";
 import { errorCode } from "./errors.js";
 
 /**
- * "create" empties what is there; "edit" needs the file to exist; "keep" creates what is missing and
- * leaves what is there. All can be read.
+ * "create" truncates an existing file, "edit" requires one, and "keep" creates the file only if it is missing.
+ * All modes allow reading.
  */
 export type OpenMode = "read" | "edit" | "create" | "keep";
 
 export interface OpenFile {
-  /** When it was opened. */
+  /** The size when the file was opened. */
   readonly sizeBytes: number;
-  /** Writes all of it, at that position. */
+  /** Writes all of `bytes` at `position`. */
   write(bytes: Uint8Array, position: number): Promise<void>;
-  /** Data, and the size, are on disk when it resolves. */
+  /** Resolves when the file's data and size are durable. */
   sync(): Promise<void>;
   truncate(sizeBytes: number): Promise<void>;
-  /** Fills `into`; fewer bytes only where the file ends. Returns how many. */
+  /** Fills `into`, unless the file ends first. Returns the number of bytes read. */
   read(into: Uint8Array, position: number): Promise<number>;
   readSync(into: Uint8Array, position: number): number;
-  /** Asks the kernel for the file, until it is closed; opened with "keep". */
+  /** Tries to take the kernel's lock, which is held until the file is closed. Requires mode "keep". */
   tryLock(): KernelLock;
   close(): Promise<void>;
 }
@@ -33,15 +33,15 @@ export interface FileSystem {
   list(dir: string): Promise<readonly string[]>;
   rename(from: string, to: string): Promise<void>;
   remove(file: string): Promise<void>;
-  /** Creates the folder and what is missing above it, each durable in its parent. */
+  /** Creates the directory and any missing parents, durably. */
   createFolder(dir: string): Promise<void>;
-  /** Names created, renamed or removed in the folder are on disk when it resolves. */
+  /** Resolves when the directory's creations, renames and removals are durable. */
   syncFolder(dir: string): Promise<void>;
-  /** Whether the name is there, as far as this machine knows: a few microseconds. */
+  /** Whether the file exists, according to this machine's cache. Takes a few microseconds. */
   exists(file: string): boolean;
-  /** Moves the file's time of change; rejects with ENOENT or ESTALE where it is gone, from anywhere. */
+  /** Updates the modification time. Rejects with ENOENT or ESTALE if any host has removed the file. */
   touch(file: string): Promise<void>;
-  /** The file's time of change, also where another machine has moved it; undefined where it is gone. */
+  /** The modification time, including updates from other hosts. Undefined if the file is gone. */
   changedAtMs(file: string): Promise<number | undefined>;
 }
 
@@ -82,7 +82,7 @@ export const nodeFileSystem: FileSystem = {
   },
   changedAtMs: async (file) => {
     try {
-      // Opened each time: a network file system answers from its cache what is asked by name alone.
+      // Open the file each time, because a network file system serves a stat by name from its cache.
       const handle = await open(file, "r");
       try {
         return (await handle.stat()).mtimeMs;
@@ -96,20 +96,20 @@ export const nodeFileSystem: FileSystem = {
   },
 };
 
-/** A file that is not there, or not any more. */
+/** Whether the error means that the file does not exist. */
 export function isGone(error: unknown): boolean {
   const code = errorCode(error);
   return code === "ENOENT" || code === "ESTALE";
 }
 
 /**
- * A write up to this size goes straight to the page cache: a few microseconds to tens of them, where
- * the way to a thread and back costs more. What waits for the disk, the sync, always has a thread.
+ * Writes up to this size are synchronous. They reach the page cache within tens of microseconds, which is
+ * faster than a round trip to the thread pool. Syncs always use the thread pool.
  */
 const MAX_DIRECT_WRITE_BYTES = 64 * 1024;
 
 async function syncFolder(dir: string): Promise<void> {
-  // Windows opens no folders; its file systems journal names themselves.
+  // Windows cannot open directories, and its file systems journal directory changes.
   if (process.platform === "win32") return;
   const handle = await open(dir, "r");
   try {
@@ -177,7 +177,6 @@ class NodeFile implements OpenFile {
   }
 }
 
-/** The whole file. */
 export async function readWhole(files: FileSystem, file: string): Promise<Buffer> {
   const handle: OpenFile = await files.open(file, "read");
   try {
@@ -188,7 +187,6 @@ export async function readWhole(files: FileSystem, file: string): Promise<Buffer
   }
 }
 
-/** Removes a file that may not be there. */
 export async function removeIfPresent(files: FileSystem, file: string): Promise<void> {
   try {
     await files.remove(file);
@@ -197,9 +195,9 @@ export async function removeIfPresent(files: FileSystem, file: string): Promise<
   }
 }
 
-// A lock on an open file that the kernel keeps: it is seen from every process and container of the
-// machine, and gone with the process that held it. From fs-native-extensions (fcntl's open file
-// description locks on Linux, flock on macOS, LockFileEx on Windows), where it runs.
+// Kernel file locks are visible to every process and container on the machine, and are released when the holder
+// exits. They come from fs-native-extensions, if available: open file description locks on Linux, flock on
+// macOS and LockFileEx on Windows.
 
 /** "unsupported": the platform or the file system has no such lock. */
 export type KernelLock = "taken" | "held" | "unsupported";
@@ -208,14 +206,14 @@ type TryLock = (fd: number) => boolean;
 
 let native: TryLock | "none" | undefined;
 
-/** Asks for the file, without waiting. Held until the file is closed. */
+/** Tries to lock the file without waiting. The lock is held until the file is closed. */
 function tryKernelLock(fd: number): KernelLock {
   native ??= load();
   if (native === "none") return "unsupported";
   try {
     return native(fd) ? "taken" : "held";
   } catch (error) {
-    // ENOLCK, ENOTSUP, ENOSYS and the like: the file system cannot.
+    // ENOLCK, ENOTSUP, ENOSYS and similar: the file system does not support locks.
     if (errorCode(error) === undefined) throw error;
     return "unsupported";
   }

@@ -1,14 +1,14 @@
-// One process at a time in a data folder, wherever the processes are. Two things hold it together:
+// Ensures that only one process, on any host, uses a data directory. It combines two mechanisms:
 //
-// - The kernel's lock on the file `lock` keeps out every process of this machine, in any container,
-//   and is gone with its holder. Where it reaches it decides at once.
-// - A file of its own tells who each contender is, and is renewed: its time of change moves. It is put
-//   down first, then the others are looked at, so that of two at the same time one at least sees the
-//   other. One of which nothing else is known (another host, a file system without locks) is watched
-//   until its file moves, or has not moved for so long that it is taken for dead and removed.
+// - A kernel lock on the file `lock` excludes all processes on this machine, in any container. It decides
+//   immediately and is released when its holder exits.
+// - Each contender creates a lock file that identifies it, and renews its modification time. It creates its
+//   file before checking for others, so at least one of two concurrent contenders sees the other. If a holder
+//   cannot be checked directly (another host, or a file system without locks), the contender watches its file
+//   until it is renewed or goes stale. A stale file is removed.
 //
-// A holder looks before each change whether its file is still there. Has it stood still for half of
-// that time, it renews its file first, which fails where the file was removed.
+// Before each change, the holder checks that its file still exists. If it has stalled for half the stale
+// timeout, it first renews the file, which fails if the file was removed.
 import { randomBytes } from "node:crypto";
 import { readFileSync, readlinkSync } from "node:fs";
 import { hostname } from "node:os";
@@ -27,9 +27,12 @@ const KERNEL_FILE = "lock";
 const NAME = /^lock-\d+-[0-9a-f]{16}$/;
 const ATTEMPTS = 4;
 const RENEW_MS = 500;
-/** A file that has not moved for so long is that of a dead holder. */
+/** A holder whose file is not renewed for this long is considered dead. */
 const STALE_MS = 3_000;
-/** Half of it: the other half is for what lies between a look and what is done then. */
+/**
+ * After this long, the holder must renew before it writes. The other half is a margin between the check and the
+ * write.
+ */
 const DOUBT_MS = STALE_MS / 2;
 const WATCH_MS = 100;
 const MAX_BACKOFF_MS = 50;
@@ -46,7 +49,7 @@ export async function lockFolder(files: FileSystem, dir: string): Promise<Folder
   for (let attempt = 1; ; attempt += 1) {
     const outcome = await contend(files, dir);
     if (outcome instanceof FolderLock) return outcome;
-    // It may be a contender that steps back just as this one does.
+    // The other process may be a contender that is also backing off, so retry.
     if (attempt === ATTEMPTS) {
       throw new DataFolderLocked(dir, outcome.pid, describeHolder(outcome.holder));
     }
@@ -73,8 +76,8 @@ async function contend(files: FileSystem, dir: string): Promise<FolderLock | Rej
 }
 
 /**
- * Another holder that lives; files of the dead are removed. Without a lock of its own this process was
- * refused by the kernel already, and only looks by whom.
+ * Finds another live holder and removes the files of dead ones. If `own` is undefined, the kernel lock is
+ * already held elsewhere, and this only identifies its holder.
  */
 async function findOther(
   files: FileSystem,
@@ -91,7 +94,7 @@ async function findOther(
     }
     const standing = holder === undefined ? "unknown" : standingOf(holder, own.hasKernelLock);
     if (standing === "lives") return refusal(name, holder);
-    // Contenders that watch one another step back together: they must not come back together.
+    // Contenders that watch each other back off together, so spread their retries more widely.
     if (standing === "unknown" && (await isRenewed(files, file))) {
       return { ...refusal(name, holder), maxBackoffMs: RENEW_MS };
     }
@@ -114,7 +117,10 @@ async function readHolder(files: FileSystem, file: string): Promise<Holder | und
   }
 }
 
-/** Whether the file moves; returns as soon as it does, or is removed. No event tells of other hosts. */
+/**
+ * Whether the file is renewed before it goes stale. Returns early if it is renewed or removed. It polls,
+ * because changes from other hosts raise no events.
+ */
 async function isRenewed(files: FileSystem, file: string): Promise<boolean> {
   const before = await files.changedAtMs(file);
   const untilMs = performance.now() + STALE_MS;
@@ -126,7 +132,7 @@ async function isRenewed(files: FileSystem, file: string): Promise<boolean> {
   return false;
 }
 
-/** Held from `putDown` on, if nobody else is found. */
+/** A lock on the directory. It is held from `putDown` onward, provided that no other holder is found. */
 export class FolderLock {
   readonly #files: FileSystem;
   readonly #dir: string;
@@ -135,7 +141,7 @@ export class FolderLock {
   readonly #lost = new AbortController();
   readonly #renewal: NodeJS.Timeout;
   #renewing: Promise<void> | undefined;
-  /** When the last renewal that succeeded was begun. */
+  /** Start time of the last successful renewal. */
   #renewedAtMs = performance.now();
 
   private constructor(
@@ -150,7 +156,7 @@ export class FolderLock {
     this.#kernel = kernel;
     this.#file = path.join(dir, name);
     this.#renewal = setInterval(() => {
-      // A disk that cannot is found out by who writes; and in doubt it is tried again first.
+      // The next write detects a failing disk, and an overdue renewal is retried before that write.
       void this.#renew().catch(() => undefined);
     }, RENEW_MS);
     this.#renewal.unref();
@@ -168,7 +174,7 @@ export class FolderLock {
     try {
       await handle.write(Buffer.from(JSON.stringify(ownHolder(hasKernelLock))), 0);
     } catch (error) {
-      // Nobody is to wait for a file that tells of no holder.
+      // Remove the incomplete file so that other contenders do not wait for it to go stale.
       await removeIfPresent(files, file).catch(() => undefined);
       throw error;
     } finally {
@@ -177,14 +183,14 @@ export class FolderLock {
     return new FolderLock(files, dir, kernel, name, hasKernelLock);
   }
 
-  /** Aborted, with a DataFolderLost, as soon as this process knows that it has lost the folder. */
+  /** Aborted with DataFolderLost as soon as this process detects that it lost the lock. */
   get lost(): AbortSignal {
     return this.#lost.signal;
   }
 
   /**
-   * To be asked before each change of the folder: throws where it is lost. Undefined if it is held for
-   * sure; else a promise that settles once that is known.
+   * Verifies the lock. Call it before each change to the directory. Returns undefined if the lock is certainly
+   * held, and otherwise a promise that settles after a renewal.
    * @throws DataFolderLost
    */
   check(): Promise<void> | undefined {
@@ -193,8 +199,7 @@ export class FolderLock {
   }
 
   /**
-   * The same by the clock alone, which costs nothing: whether this process stood still for so long that
-   * it may have lost the folder.
+   * A cheaper `check` that uses only the clock. It detects a stall long enough to have lost the lock.
    * @throws DataFolderLost
    */
   checkTime(): Promise<void> | undefined {
@@ -217,7 +222,7 @@ export class FolderLock {
   }
 
   async #dispelDoubt(): Promise<void> {
-    // It may have stood still again, behind the renewal.
+    // The process may have stalled again during the renewal.
     while (this.#isInDoubt()) await this.#renew();
   }
 
@@ -246,32 +251,31 @@ export class FolderLock {
   }
 }
 
-// Who holds a data folder: a process, told from a later one with its pid, from one in another
-// container and from one on another host; and what can be known of it from here.
+// Identifies the process that holds a directory, even across PID reuse, containers and hosts.
 
 export interface Holder {
   readonly pid: number;
-  /** In ticks since the boot; empty on systems without /proc, like the next two. */
+  /** In clock ticks since boot. This and the next two fields are empty on systems without /proc. */
   readonly startTime: string;
   readonly bootId: string;
-  /** Pids mean something within one alone: each container has its own. */
+  /** A PID is meaningful only within its namespace, and each container has its own. */
   readonly pidNamespace: string;
   readonly host: string;
-  /** It held the kernel's lock, too. */
+  /** Whether the process also held the kernel lock. */
   readonly hasKernelLock: boolean;
 }
 
-/** "unknown": only time can tell, by whether it goes on renewing its lock. */
+/** "unknown" means that only watching for renewals can show whether the holder is alive. */
 export type Standing = "lives" | "dead" | "unknown";
 
-/** This process. */
+/** Describes this process. */
 export function ownHolder(hasKernelLock: boolean): Holder {
   const { pid } = process;
   const startTime = startTimeOf(pid) ?? "";
   return { pid, startTime, ...ownPlace(), hasKernelLock };
 }
 
-/** Undefined for what no holder wrote, or not to the end. */
+/** Undefined if the text is invalid or incomplete. */
 function parseHolder(text: string): Holder | undefined {
   let fields: Partial<Record<keyof Holder, unknown>> | null;
   try {
@@ -293,11 +297,14 @@ function parseHolder(text: string): Holder | undefined {
   return { pid, startTime, bootId, pidNamespace, host, hasKernelLock };
 }
 
-/** What is known of a holder at once. `isKernelLockOurs`: the kernel gave this process its lock. */
+/**
+ * Determines whether a holder is alive, without waiting. `isKernelLockOurs` is true if this process holds the
+ * kernel lock.
+ */
 function standingOf(holder: Holder, isKernelLockOurs: boolean): Standing {
   const own = ownPlace();
   const isSameKernel = own.bootId !== "" && holder.bootId === own.bootId;
-  // One kernel gives its lock to one of them: the other one has let go of it, and so has ended.
+  // The kernel lock is exclusive, so its previous holder must have exited.
   if (isSameKernel && holder.hasKernelLock && isKernelLockOurs) return "dead";
   const isSameHost = isSameKernel || (holder.bootId === own.bootId && holder.host === own.host);
   if (!isSameHost || holder.pidNamespace !== own.pidNamespace) return "unknown";
@@ -306,7 +313,7 @@ function standingOf(holder: Holder, isKernelLockOurs: boolean): Standing {
   return startTime === undefined || startTime === holder.startTime ? "lives" : "dead";
 }
 
-/** For the message that refuses another process. */
+/** Describes the holder for an error message. */
 function describeHolder(holder: Holder | undefined): string {
   if (holder === undefined) return "another process";
   const own = ownPlace();
@@ -333,10 +340,10 @@ function isRunning(pid: number): boolean {
   }
 }
 
-/** Undefined on systems without /proc, and for a process that is not there. */
+/** Undefined on systems without /proc, or if the process does not exist. */
 function startTimeOf(pid: number): string | undefined {
   const stat = readOr(() => readFileSync(`/proc/${pid}/stat`, "latin1"));
-  // The name in field 2 may hold blanks and brackets; field 22 is counted from behind it (proc(5)).
+  // The name in field 2 may contain spaces and parentheses, so count to field 22 from its end (proc(5)).
   return stat === "" ? undefined : stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19];
 }
 

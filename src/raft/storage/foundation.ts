@@ -1,4 +1,4 @@
-// What a server's durable state stands on, and the log that is found there.
+// Defines the shared storage settings and opens the log.
 import type { FileSystem } from "./file-system.js";
 import { recoverLog } from "./log-recovery.js";
 import { SegmentedLog } from "./segmented-log.js";
@@ -19,7 +19,7 @@ export async function openLog(
   const { files, dir } = foundation;
   const { meta } = snapshots;
   const log = new SegmentedLog(foundation, await recoverLog(files, dir, meta?.index ?? 0));
-  // A crash came between a snapshot's arrival and the log's new beginning (figure 5.3, rules 6 to 8).
+  // The server crashed after it installed a snapshot but before it reset the log (figure 5.3, rules 6 to 8).
   if (meta !== undefined && log.term(meta.index) !== meta.term) {
     try {
       await log.reset(meta.index, meta.term);

@@ -1,5 +1,5 @@
-// Whose folder this is, and the configuration that its cluster was bootstrapped with: written once,
-// as a line of JSON and a line with its checksum.
+// Reads and writes the identity file, which records the directory's server and the cluster's bootstrap
+// configuration. The file is one line of JSON and one line with its checksum.
 import path from "node:path";
 import {
   decodeMembership,
@@ -14,14 +14,14 @@ import { type FileSystem, nodeFileSystem, readWhole } from "./file-system.js";
 export interface StorageIdentity {
   readonly serverId: string;
   readonly meshId: string;
-  /** What people call the mesh; undefined where whoever made the folder did not say. */
+  /** The mesh's display name, if one was given when the directory was created. */
   readonly meshName?: string | undefined;
-  /** Of the member whose log this is; see `Member`. */
+  /** The incarnation of the member that owns this log. See `Member`. */
   readonly incarnation?: number | undefined;
   readonly createdAtMs: number;
-  /** Meshes that this one has taken the place of after a disaster, the latest last; see force-new-cluster.ts. */
+  /** Meshes that this one replaced in disaster recovery, oldest first. See force-new-cluster.ts. */
   readonly supersedes: readonly string[];
-  /** First term of a mesh that took the place of the folder's own; short of it, that was left half way. */
+  /** The first term of a recovered mesh. A lower current term means that the recovery was interrupted. */
   readonly beginsAtTerm?: number | undefined;
 }
 
@@ -32,15 +32,18 @@ export interface StoredIdentity {
 
 const FILE = "identity";
 const FORMAT_VERSION = 1;
-/** A mesh is not refounded often: the oldest of more are forgotten. */
+/** Recovery is rare, so only this many replaced meshes are remembered. */
 const MAX_SUPERSEDED = 16;
 
-/** Whose folder it is, also while its server runs; undefined where it has none. @throws LogCorrupt */
+/**
+ * Reads a directory's identity, even while its server runs. Undefined if it has none.
+ * @throws LogCorrupt
+ */
 export async function identityIn(dir: string): Promise<StorageIdentity | undefined> {
   return (await readIdentity(nodeFileSystem, dir))?.identity;
 }
 
-/** Undefined where the folder has none. Throws `LogCorrupt` for one that is damaged. */
+/** Undefined if the directory has no identity. Throws `LogCorrupt` if it is damaged. */
 export async function readIdentity(
   files: FileSystem,
   dir: string,
@@ -88,7 +91,7 @@ export async function readIdentity(
   }
 }
 
-/** Durable, whole or not at all, when it resolves. */
+/** Writes the identity atomically and durably. */
 export async function writeIdentity(
   files: FileSystem,
   dir: string,

@@ -1,4 +1,4 @@
-// The surface of the storage: opening a data folder, and what can be wrong with one.
+// The public API of Raft storage: opening a data directory, and its errors.
 export {
   DataFolderLocked,
   DataFolderLost,

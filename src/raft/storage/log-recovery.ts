@@ -1,5 +1,5 @@
-// Opening a log: reads every segment, cuts off what a crash left of the last batch, and refuses
-// everything else that is not as it was written.
+// Recovers the log on open. It reads every segment, truncates a torn last batch and rejects any other
+// corruption.
 import type { HardState } from "../core/index.js";
 import { logIndex, term } from "../core/index.js";
 import { EntryIndex } from "./entry-index.js";
@@ -39,16 +39,16 @@ interface Replay {
   readonly index: EntryIndex;
   readonly headers: SegmentHeader[];
   hardState: HardState;
-  /** Entries are missing between the snapshot and the first file that counts. */
+  /** Set if entries are missing between the snapshot and the first live segment. */
   gap: LogCorrupt | undefined;
-  /** End of the last whole batch of the last segment, the file's size, the next batch's number. */
+  /** For the last segment: the end of its last complete batch, its file size and the next batch number. */
   tail: { readonly end: number; readonly sizeBytes: number; readonly nextBatch: number };
 }
 
 const NEW_LOG_BYTES = SEGMENT_HEADER_BYTES + hardStateRecordBytes(NO_HARD_STATE);
 const FIRST_SEQUENCE = 1;
 
-/** The first segment of a new log, durable when it resolves. */
+/** Durably creates the first segment of a new log. */
 export async function createLog(files: FileSystem, dir: string): Promise<void> {
   const header = { sequence: FIRST_SEQUENCE, firstIndex: 1, termBefore: 0, startsAnew: true };
   const bytes = Buffer.alloc(NEW_LOG_BYTES);
@@ -64,7 +64,7 @@ export async function createLog(files: FileSystem, dir: string): Promise<void> {
   await files.syncFolder(dir);
 }
 
-/** There is no log, or one that nothing was ever added to. */
+/** Whether the log is missing or has never been appended to. */
 export async function isLogUnused(files: FileSystem, dir: string): Promise<boolean> {
   const sequences = await listSegments(files, dir);
   if (sequences.length === 0) return true;
@@ -101,7 +101,7 @@ export async function recoverLog(
     const path = segmentPath(dir, sequence);
     const found = await readSegment(files, path, position === sequences.length - 1);
     if (found === undefined) {
-      // Nothing in it was ever acknowledged: as if it had not been begun.
+      // Nothing in this segment was acknowledged, so it is safe to remove.
       await files.remove(path);
       await files.syncFolder(dir);
     } else {
@@ -130,7 +130,7 @@ export async function recoverLog(
   return { segments, index, hardState, end: tail.end, nextBatch: tail.nextBatch };
 }
 
-/** Undefined for a last segment without a whole batch: a crash cut its beginning short. */
+/** Undefined if the last segment has no complete batch, because of a crash while it was created. */
 async function readSegment(
   files: FileSystem,
   path: string,
@@ -166,10 +166,10 @@ function replaySegment(
   if (before !== undefined && sequence !== before + 1) {
     throw new LogCorrupt(path, 0, `segment ${before + 1} before it is missing`);
   }
-  // All that came before is void: replaced by a snapshot, or by what this file begins with.
+  // Earlier segments are obsolete. A snapshot or this segment's first entries replaced them.
   const isBeginning = header.startsAnew || header.firstIndex < index.firstIndex;
   if (before === undefined || isBeginning) {
-    // Not an error yet: where a later file is the beginning, a crash kept this one from its removal.
+    // Not yet an error. If a later segment restarts the log, this one is only left over from a crash.
     const isGap = header.firstIndex > snapshotIndex + 1;
     const missing = `entries ${snapshotIndex + 1} to ${header.firstIndex - 1} are missing`;
     replay.gap = isGap ? new LogCorrupt(path, 0, missing) : undefined;
@@ -193,7 +193,7 @@ function replaySegment(
   replay.tail = { end: scan.end, sizeBytes: bytes.byteLength, nextBatch: scan.nextBatch };
 }
 
-/** Only the last is written to; the others never change again. */
+/** Only the last segment is writable. */
 async function openSegments(
   files: FileSystem,
   dir: string,

@@ -1,4 +1,4 @@
-// Arithmetic of a joint quorum: a majority of the incoming voters and one of the outgoing (§4.3).
+// Joint quorum arithmetic. A decision needs separate majorities of the incoming and outgoing voters (§4.3).
 import { majorityIndex, majorityVote } from "./majority.js";
 import type { VoteResult } from "./majority.js";
 import type { NodeId } from "../types.js";
@@ -12,12 +12,12 @@ export interface Quorum {
   readonly outgoing: readonly NodeId[];
 }
 
-/** Largest value that both majorities have reached; Infinity where nobody votes. */
+/** The largest value that both majorities have reached. Infinity if there are no voters. */
 export function quorumIndex(quorum: Quorum, reached: (id: NodeId) => number): number {
   return Math.min(majorityIndex(quorum.incoming, reached), majorityIndex(quorum.outgoing, reached));
 }
 
-/** Won where both have won, lost where one is lost. */
+/** A vote is won if both majorities are won, and lost if either is lost. */
 export function quorumVote(quorum: Quorum, vote: (id: NodeId) => boolean | undefined): VoteResult {
   const incoming = majorityVote(quorum.incoming, vote);
   const outgoing = majorityVote(quorum.outgoing, vote);

@@ -1,4 +1,4 @@
-// Arithmetic of one majority: pure, over a set of voters.
+// Majority arithmetic over one set of voters.
 import type { NodeId } from "../types.js";
 
 export type VoteResult = "won" | "lost" | "pending";
