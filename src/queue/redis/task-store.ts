@@ -1,4 +1,4 @@
-// Reads the stored pieces of tasks by id: states, definitions with their data, whole tasks.
+// Reads the stored parts of tasks by ID: states, definitions with their data, and whole tasks.
 import type { Redis } from "ioredis";
 import { OnDependencyFailure, type Task, type TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { openedTask } from "../../security/encryption/opened.js";
@@ -14,21 +14,21 @@ import { taskView } from "./records/task-view.js";
 import { callRedis } from "./errors.js";
 import { runPipeline } from "./pipeline.js";
 
-/** Keys of one MGET: Redis serves nobody else while it answers. */
+/** Limits one MGET, because Redis blocks other clients while it runs. */
 const MAX_KEYS_PER_READ = 1_000;
 /** Data that `firstData` reads at once. */
 const MAX_DATA_BYTES = 2 * 1024 * 1024;
 
 type Extent = "whole" | "without-stacks";
 
-/** By id; as progress.lua keeps it. */
+/** Progress by task ID, as progress.lua stores it. */
 type StoredProgress = ReadonlyMap<string, Buffer | null | undefined>;
 
-/** What tasks are read with. */
+/** The dependencies needed to read tasks. */
 export interface TaskReading {
   readonly redis: Redis;
   readonly keys: RedisKeys;
-  /** Default: what is sealed stays so. */
+  /** By default, encrypted values stay encrypted. */
   readonly seals?: Seals | undefined;
 }
 
@@ -43,14 +43,14 @@ export class TaskStore {
     this.#seals = seals;
   }
 
-  /** States as they are stored; null for unknown ids. */
+  /** The stored states, with null for unknown IDs. */
   async stored(ids: readonly string[]): Promise<(Buffer | null)[]> {
     return this.#read(ids.map((id) => this.#keys.task(id)));
   }
 
   /**
-   * The data of tasks that have it in a key of its own, "" where it is gone; of the first ones alone where
-   * it is too much to be read at once, but of one at least.
+   * Reads separately stored task data, "" if it is missing. If there is too much for one read, returns only the
+   * first tasks, but at least one.
    */
   async firstData(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
     const lengths = await runPipeline(this.#redis, (pipeline) => {
@@ -66,12 +66,12 @@ export class TaskStore {
     return new Map(first.map((id, i) => [id, values[i]?.toString("utf8") ?? ""]));
   }
 
-  /** States by id, in the order asked for; unknown ids are left out. */
+  /** States by ID, in the requested order. Unknown IDs are omitted. */
   async states(ids: readonly string[]): Promise<Map<string, RunState>> {
     return statesIn(ids, await this.stored(ids));
   }
 
-  /** Definitions with their data; without those whose data is gone, as where Redis was emptied meanwhile. */
+  /** Definitions with their data. Omits those whose data is missing, for example because Redis was flushed. */
   async definitions(states: ReadonlyMap<string, RunState>): Promise<Map<string, TaskDefinition>> {
     const definitions = new Map<string, TaskDefinition>();
     for (const [id, state] of states) definitions.set(id, definitionOf(state));
@@ -102,9 +102,9 @@ export class TaskStore {
     return definitions;
   }
 
-  /** Whole tasks by id, in the order asked for; unknown ids are left out. */
+  /** Whole tasks by ID, in the requested order. Unknown IDs are omitted. */
   async tasksOf(ids: readonly string[]): Promise<Task[]> {
-    // How far they have come is asked along: of most tasks nothing is left to ask then.
+    // Read the progress in the same call, so that most tasks need no second round trip.
     const keys = [
       ...ids.map((id) => this.#keys.task(id)),
       ...ids.map((id) => this.#keys.progress(id)),
@@ -114,7 +114,7 @@ export class TaskStore {
     return this.#assemble(statesIn(ids, values), progress, "whole");
   }
 
-  /** Whole tasks, in the order of `states`, or all but the stacks of their attempts. */
+  /** Whole tasks in the order of `states`, optionally without the stack traces of their attempts. */
   tasks(states: ReadonlyMap<string, RunState>, extent: Extent = "whole"): Promise<Task[]> {
     return this.#assemble(states, this.#progress(states), extent);
   }
@@ -173,7 +173,7 @@ export class TaskStore {
   }
 }
 
-/** @param values the first of them states as they are stored, in the order of `ids` */
+/** @param values starts with the stored states, in the order of `ids` */
 function statesIn(
   ids: readonly string[],
   values: readonly (Buffer | null)[],

@@ -1,7 +1,7 @@
-// When a cron expression comes true in a time zone, by the rule of Vixie's and cronie's cron. An
-// expression with every hour follows real time: it passes over hours that are left out, and comes true
-// again in those that come twice. One with certain hours, however they are written, names times of the
-// day: what comes twice counts the first time, and all that is left out counts once, where the gap ends.
+// Computes the occurrences of a cron expression in a time zone, with the DST rules of Vixie cron and cronie. An
+// expression that matches every hour follows real time: it ignores skipped hours and fires again in repeated
+// ones. An expression with specific hours follows the wall clock: a repeated time fires only the first time,
+// and all skipped times fire once, at the end of the gap.
 import { Cron, CronPattern } from "croner";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
 import { QueueError } from "../../contract/errors.js";
@@ -11,22 +11,21 @@ import { translateCron } from "../../contract/input/cron-dialects.js";
 export const TIME_ZONE_RULE = "must be an IANA time zone such as Europe/Berlin, or UTC";
 
 const MODE = "5-or-6-parts";
-/** Longer than any hour or day that comes twice or never: there is one change of a clock in it at most. */
+/** Longer than any repeated or skipped hour or day, and contains at most one offset change. */
 const LOOK_MS = 26 * 3_600_000;
-/** A longer jump is no summer time, but a day that a country leaves out: there is nothing to make up for. */
+/** A longer gap is a skipped calendar day, not DST, and its occurrences are not made up. */
 const MAX_GAP_MS = 3 * 3_600_000;
 
-/** When it comes true on a clock that is never set, in milliseconds of that clock. */
+/** A cron expression evaluated in wall-clock milliseconds, without offset changes. */
 interface Expression {
-  /** True where it names certain hours, and not every one. */
+  /** Whether it matches only some hours of the day. */
   readonly hasFixedHours: boolean;
-  /** The first time that is not before `wallMs`. */
+  /** The first occurrence at or after `wallMs`. */
   first(wallMs: number): number | undefined;
 }
 
 /**
- * The first occurrence after a time, both in milliseconds since the epoch; undefined where there is
- * none any more.
+ * The first occurrence after a time, both in milliseconds since the epoch. Undefined if there are no more.
  *
  * @throws QueueError "invalid_field" naming `cron` or `timezone`
  */
@@ -54,7 +53,7 @@ export function cronToStore(cron: string, current: string | undefined): string {
   }
 }
 
-/** The first occurrence that is not before `fromMs`; it looks from one change of the clock to the next. */
+/** The first occurrence at or after `fromMs`. Searches from one offset change to the next. */
 function firstSince(cron: Expression, zone: TimeZone, fromMs: number): number | undefined {
   let sinceMs = fromMs;
   for (;;) {
@@ -76,7 +75,7 @@ function firstSince(cron: Expression, zone: TimeZone, fromMs: number): number | 
   }
 }
 
-/** Where the clock was set back not long ago: what it had shown by then does not count again. */
+/** If the clock was recently set back, the wall time that it had reached. Earlier times must not fire again. */
 function toldUntilMs(cron: Expression, zone: TimeZone, sinceMs: number): number {
   if (!cron.hasFixedHours) return -Infinity;
   const change = zone.changeWithin(sinceMs - LOOK_MS, sinceMs);
@@ -99,7 +98,7 @@ function checkedZone(timezone: string): TimeZone {
 function expression(cron: string): Expression {
   try {
     if (cron.length > SCHEDULE_LIMITS.cronLength) throw new RangeError("it is too long");
-    // The library takes a date as well, for a single run.
+    // The library would also accept a date, as a single run.
     if (cron.includes(":")) throw new RangeError("it contains a time of day");
     const { hour } = new CronPattern(cron, undefined, { mode: MODE });
     const runs = new Cron(cron, { utcOffset: 0, paused: true, mode: MODE });

@@ -1,5 +1,5 @@
-// Turns occurrences into submissions while this node leads. Each is proposed together with the note
-// that it was: one entry of the log holds both, and nobody who leads later can submit it again.
+// Submits the occurrences of schedules while this node leads. The task and the record that it fired share one
+// log entry, so a later leader cannot submit it again.
 import { ulid } from "ulid";
 import type { FireScheduleCommand } from "../../gen/mesh/v1/command.js";
 import { MisfirePolicy } from "../../gen/mesh/v1/schedule.js";
@@ -8,15 +8,15 @@ import { waitUntilMs } from "../log-time/clocks.js";
 import type { ScheduleRecord, ScheduleTable } from "../state/schedule-table.js";
 import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
 
-/** Occurrences of one turn: finding the next time of each takes about 0.1 ms. */
+/** Limits one event loop turn. Computing each next occurrence takes about 0.1 ms. */
 const MAX_FIRES_PER_TURN = 100;
-/** Occurrences that wait for the log; past it the clock waits, too. */
+/** The clock pauses while this many occurrences are waiting for the log. */
 const MAX_WAITING_FIRES = 1_000;
 /** A schedule with this many unresolved occurrences waits, which limits memory while Redis is down. */
 export const MAX_UNRESOLVED = 100;
 const BACK_PRESSURE_MS = 50;
 
-/** An occurrence, for one entry. */
+/** An occurrence. Its task and command go into the same entry. */
 export interface Fire {
   readonly task: TaskDefinition;
   readonly command: FireScheduleCommand;
@@ -24,17 +24,17 @@ export interface Fire {
 
 export interface ScheduleClockParts {
   readonly table: ScheduleTable;
-  /** Milliseconds since the epoch, never going back. */
+  /** Milliseconds since the epoch. Never decreases. */
   readonly now: () => number;
-  /** Proposes them, each whole in one entry, in this order. */
+  /** Proposes the occurrences in order, each within one entry. */
   readonly fire: (fires: readonly Fire[]) => void;
-  /** Occurrences that `fire` took and that are in no entry yet. */
+  /** Number of occurrences passed to `fire` that are not in an entry yet. */
   readonly waiting: () => number;
   /** Whether every node can record skipped occurrences. */
   readonly countsSkips: () => boolean;
 }
 
-/** When a schedule is next due, as it will be once what is proposed is committed; Infinity for never. */
+/** When a schedule is next due, including uncommitted proposals. Infinity means never. */
 interface Due {
   readonly record: ScheduleRecord;
   atMs: number;
@@ -45,7 +45,7 @@ interface Due {
 export class ScheduleClock {
   readonly #parts: ScheduleClockParts;
   readonly #due = new Map<string, Due>();
-  /** What was foreseen of schedules to which a change is on its way. */
+  /** The speculative state of schedules that have a change in flight. */
   readonly #held = new Map<string, Due>();
   #timer: NodeJS.Timeout | undefined;
   #running = false;
@@ -54,7 +54,7 @@ export class ScheduleClock {
     this.#parts = parts;
   }
 
-  /** Begins to submit occurrences, those first that came due while nobody led. */
+  /** Starts submitting occurrences, beginning with those that came due while there was no leader. */
   start(): void {
     this.#running = true;
     for (const record of this.#parts.table.all()) this.#expect(record);
@@ -66,7 +66,7 @@ export class ScheduleClock {
     clearTimeout(this.#timer);
   }
 
-  /** A change of this schedule is on its way: nothing of it is submitted until `changed`. */
+  /** Suspends a schedule while a change to it is in flight, until `changed` is called. */
   hold(name: string): void {
     const due = this.#due.get(name);
     if (due === undefined) return;
@@ -74,7 +74,7 @@ export class ScheduleClock {
     this.#held.set(name, due);
   }
 
-  /** The change was applied, or will never be. */
+  /** Call once the change has been applied or has failed. */
   changed(...names: readonly string[]): void {
     if (!this.#running) return;
     for (const name of names) this.#release(name);
@@ -87,8 +87,7 @@ export class ScheduleClock {
     this.#due.delete(name);
     const record = this.#parts.table.get(name);
     if (record !== undefined) {
-      // The schedule is unchanged: what was foreseen stands, since it counts in proposals that are
-      // not applied yet.
+      // If the schedule is unchanged, keep the speculative state, which includes unapplied proposals.
       if (held?.record.revision === record.revision) this.#due.set(name, held);
       else this.#expect(record);
     }
@@ -141,7 +140,7 @@ export class ScheduleClock {
   }
 }
 
-/** What becomes of the occurrence at `atMs`, and when the one after it is. */
+/** Decides whether the occurrence at `atMs` fires, and computes the next one. */
 function occurrence(
   { record, atMs, remaining }: Due,
   nowMs: number,
@@ -151,7 +150,7 @@ function occurrence(
   const { name, task: template, misfire } = schedule;
   const youngMs = nowMs - MISFIRE_GRACE_MS;
   const isOld = atMs < youngMs;
-  // One occurrence stands for all that were missed before the last minute.
+  // All occurrences missed before the last minute are coalesced into one.
   const followingMs = occurrenceAfter(timingOf(record), isOld ? youngMs - 1 : atMs);
   if (template === undefined || (isOld && misfire === MisfirePolicy.SKIP)) {
     return { fire: undefined, nextAtMs: followingMs };

@@ -1,4 +1,4 @@
-// Schedules as the leader manages them for one term: checked, put into the log, and kept on time.
+// Manages schedules on the leader for one term: validates changes, proposes them and runs the schedule clock.
 import { createHash } from "node:crypto";
 import { ulid } from "ulid";
 import type { Command } from "../../gen/mesh/v1/command.js";
@@ -37,25 +37,25 @@ import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timi
 
 const MAX_LISTED = 1_000;
 const DEFAULT_LISTED = 100;
-/** Changes of schedules that wait for the log. */
+/** Limit on schedule changes waiting for the log. */
 const MAX_CHANGES_UNDER_WAY = 256;
 const RETRY_AFTER_MS = 1_000;
 
-/** The leader's end of the log, as schedules use it. */
+/** The part of the leader's proposer that schedules use. */
 export interface ScheduleProposer {
-  /** Occurrences that `fire` took and that are in no entry yet. */
+  /** Number of occurrences passed to `fire` that are not in an entry yet. */
   readonly waitingFires: number;
-  /** Proposes them, each whole in one entry, in this order. */
+  /** Proposes the occurrences in order, each within one entry. */
   fire(fires: readonly Fire[]): void;
-  /** Occurrences of the schedule that are in no entry yet will be in none. */
+  /** Discards the schedule's occurrences that are not in an entry yet. */
   dropFires(name: string): void;
 }
 
 /** The leader's operations, as schedules use them. */
 export interface ScheduleOperations {
-  /** Resolves once the command is applied to the table, with what it answered the first time. */
+  /** Resolves once the command is applied to the table. A resend gets the original response. */
   run(operation: Operation | undefined, kind: NonNullable<Command["kind"]>): Promise<Operated>;
-  /** As `run`, for a call that is refused now. @throws the error */
+  /** Like `run`, for a call that is being rejected. @throws the error */
   refuse(operation: Operation | undefined, error: QueueError): Promise<Operated>;
   /** Whether no earlier try has taken effect. @throws QueueError "invalid_field", "expired" */
   isNew(operation: Operation | undefined): boolean;
@@ -86,7 +86,7 @@ export interface SchedulesParts {
 export class Schedules {
   readonly #parts: SchedulesParts;
   readonly #clock: ScheduleClock;
-  /** The last change of each schedule that is under way: the next one waits for it. */
+  /** The last in-flight change of each schedule. The next change waits for it. */
   readonly #changes = new Map<string, Promise<unknown>>();
 
   constructor(parts: SchedulesParts) {
@@ -308,7 +308,7 @@ export class Schedules {
     return act();
   }
 
-  /** Changes of one schedule follow one another, and it does not fire meanwhile. */
+  /** Serializes the changes of a schedule, and keeps it from firing meanwhile. */
   #inTurn<T>(names: readonly string[], change: () => Promise<T>): Promise<T> {
     const changes = this.#changes;
     // A sync holds many names, but is one change.

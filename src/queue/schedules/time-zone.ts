@@ -1,12 +1,12 @@
-// A time zone as two questions: how far its clocks are ahead of UTC at a moment, and when they change.
+// Looks up a time zone's UTC offset at a given time, and when that offset changes.
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 
-/** Formatters that are kept: to make one takes a hundred times as long as to ask it. */
+/** Formatters are cached, because creating one costs about a hundred times as much as using it. */
 const MAX_KEPT_ZONES = 256;
 
-/** The clocks of a zone are set: behind this moment they are ahead of UTC by another time. */
+/** A change of a zone's UTC offset. */
 export interface ZoneChange {
-  /** The first moment at which the new offset counts, milliseconds since the epoch. */
+  /** When the new offset takes effect, in milliseconds since the epoch. */
   readonly atMs: number;
   readonly beforeMs: number;
   readonly afterMs: number;
@@ -14,7 +14,7 @@ export interface ZoneChange {
 
 const kept = new OldestFirstMap<string, TimeZone>();
 
-/** The zone of an IANA name. @throws RangeError where there is none */
+/** The zone with an IANA name. @throws RangeError if the name is unknown */
 export function timeZone(name: string): TimeZone {
   const known = kept.get(name);
   if (known !== undefined) return known;
@@ -53,7 +53,7 @@ export class TimeZone {
     });
   }
 
-  /** How far its clocks are ahead of UTC, milliseconds. */
+  /** The offset from UTC at a given time. */
   offsetMs(atMs: number): number {
     const parts = new Map(this.#format.formatToParts(atMs).map(({ type, value }) => [type, value]));
     const part = (type: Intl.DateTimeFormatPartTypes): number => Number(parts.get(type));
@@ -65,7 +65,7 @@ export class TimeZone {
     return shown - wholeMs + this.#fixedOffsetMs;
   }
 
-  /** The change after `fromMs`, up to `toMs`; the two are so near that there is one at most. */
+  /** The change after `fromMs`, up to `toMs`. The interval must be short enough to contain at most one. */
   changeWithin(fromMs: number, toMs: number): ZoneChange | undefined {
     const beforeMs = this.offsetMs(fromMs);
     const afterMs = this.offsetMs(toMs);

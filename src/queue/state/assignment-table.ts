@@ -1,6 +1,6 @@
-// Who runs what: the part of the queue's state that every node holds in memory. It changes only by
-// applying the log, so that it is the same on every node at the same index. Its size is bounded by
-// the slots and prefetch credit: a task is in it from Assign to Finish, Release or Cancel.
+// Tracks which node runs which task. Every node holds the table in memory and changes it only by applying the
+// log, so it is identical at the same index. A task stays in it from Assign to Finish, Release or Cancel, so
+// slots and prefetch credit bound its size.
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { RunningTask, QueueChange } from "../../contract/worker-protocol.js";
 import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "./mesh-version.js";
@@ -26,7 +26,7 @@ export class AssignmentTable {
 
   #contradiction: string | undefined;
 
-  /** The last assignment that the log makes and the table cannot take; undefined for none so far. */
+  /** Describes the last conflicting assignment in the log, if any. */
   get contradiction(): string | undefined {
     return this.#contradiction;
   }
@@ -74,7 +74,7 @@ export class AssignmentTable {
     return this.#byTask.values();
   }
 
-  /** Applies the commands of the entry at `index`. Reads no clock; the same log gives the same table. */
+  /** Applies the commands of the entry at `index`. Deterministic: it reads no clock. */
   apply(index: number, batch: CommandBatch, version = SPOKEN_VERSION): readonly QueueChange[] {
     const changes: QueueChange[] = [];
     for (const { kind } of batch.commands) {
@@ -148,7 +148,7 @@ export class AssignmentTable {
         case "activateVersion":
         case "transfer":
           break;
-        // Its command is applied by itself, where it takes effect: see operation-steps.ts.
+        // The wrapped command is applied separately if it takes effect. See operation-steps.ts.
         case "operate":
           break;
       }
@@ -156,12 +156,11 @@ export class AssignmentTable {
     return changes;
   }
 
-  /** All there is, for a snapshot. */
   toSnapshot(): RunningTask[] {
     return [...this.#byTask.values()];
   }
 
-  /** Puts the content of a snapshot in the place of everything. */
+  /** Replaces the table with the contents of a snapshot. */
   restore(all: Iterable<RunningTask>): void {
     this.#byTask.clear();
     this.#byNode.clear();
@@ -169,8 +168,8 @@ export class AssignmentTable {
   }
 
   /**
-   * The first assignment stands, as it does in Redis. A second one says that the log, or the code, is
-   * at fault: it is told, and changes nothing, since every node would fail at it again and again.
+   * The first assignment wins, as in Redis. A second one indicates a corrupt log or a bug. It is reported and
+   * ignored, because throwing would crash every node on every replay.
    */
   #insert(running: RunningTask): boolean {
     const { taskId } = running.assignment;
@@ -188,7 +187,7 @@ export class AssignmentTable {
     return true;
   }
 
-  /** As Redis does: an attempt whose deadline was lifted goes on. */
+  /** As in Redis, an attempt whose deadline was lifted continues. */
   #removeOverdue(taskId: string, atMs: number): RunningTask | undefined {
     const running = this.#byTask.get(taskId);
     if (running === undefined) return undefined;
@@ -197,7 +196,7 @@ export class AssignmentTable {
     return this.#remove(taskId, running.fence);
   }
 
-  /** Removes the assignment if `fence` is that of the running attempt: an old fence changes nothing. */
+  /** Removes the assignment if `fence` matches the running attempt. A stale fence changes nothing. */
   #remove(taskId: string, fence: number): RunningTask | undefined {
     const running = this.#byTask.get(taskId);
     if (!acceptsFence(running, fence) || running === undefined) return undefined;

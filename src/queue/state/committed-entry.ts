@@ -1,22 +1,18 @@
-// A committed log entry as the queue reads it: what every room that follows the log is handed.
+// The decoded form of a committed log entry, passed to every module that follows the log.
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { Entry } from "../../raft/index.js";
 import { decodeBatch } from "./entry-codec.js";
 
-/** One committed log entry, as far as the queue is concerned. */
 export interface CommittedEntry {
-  /** Its place in the log: the fence of what it assigns. */
+  /** The log index, which is also the fence of its assignments. */
   readonly index: number;
   /** The term of the leader that wrote it. */
   readonly term: number;
-  /**
-   * Its commands and the time at which it was proposed; undefined for entries without commands:
-   * noops and memberships.
-   */
+  /** The commands and their proposal time. Undefined for no-op and membership entries. */
   readonly batch: CommandBatch | undefined;
 }
 
-/** An entry of the log as the appliers of Redis take it. */
+/** Decodes a log entry for the Redis appliers. */
 export function committedEntry(entry: Entry): CommittedEntry {
   return {
     index: entry.index,
@@ -25,18 +21,18 @@ export function committedEntry(entry: Entry): CommittedEntry {
   };
 }
 
-// The place of a task in the order of submission: one number made of log index and position.
+// A sequence is a task's position in submission order. It combines the log index and the position in the entry.
 
-/** Most tasks that one log entry may submit. */
+/** Maximum number of tasks that one log entry may submit. */
 export const MAX_TASKS_PER_ENTRY = 16_384;
 
 /** Above this index a sequence would not fit into the 53 bits that Redis scores keep exactly. */
 export const MAX_INDEX = 2 ** 39 - 1;
 
 /**
- * Sequence of the task at `position` (from 0) among all tasks that the entry at `index` submits,
- * duplicates counted. Smaller is older.
- * @throws RangeError past the bounds of either.
+ * The sequence of the task at `position` (from 0) among all tasks that the entry at `index` submits, including
+ * duplicates. Smaller is older.
+ * @throws RangeError if either is out of range
  */
 export function taskSequence(index: number, position: number): number {
   if (!Number.isInteger(index) || index < 0 || index > MAX_INDEX) {

@@ -1,11 +1,11 @@
-// Which log entries let their follow-up work wait. Once a plain submission or a step is committed,
-// its caller has its response and only the assignee needs to hear. The write to Redis and the commit
-// notices to other nodes can then share a call with the next entry. Reads wait for them as usual.
+// Decides which log entries can defer their follow-up work. Once a plain submission or a step is committed, its
+// caller has its response and only the assignee must be notified. The write to Redis and the commit notices to
+// other nodes can then share a call with the next entry. Reads wait for them as usual.
 import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { dependsOnOthers } from "./definition-rules.js";
 
-/** The longest that such work waits. */
+/** The maximum delay of deferred work. */
 export const DEFER_MS = 5;
 
 /** Results alone do not qualify, because a client may be waiting for one. */

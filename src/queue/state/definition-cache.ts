@@ -1,6 +1,6 @@
-// Definitions of the tasks submitted last, as every node reads them in its own log: an assignee
-// needs no call to learn what to run, and a submission that was sent twice is recognised. All but the
-// newest are kept as the bytes that the log has: most are never asked for again.
+// Caches the definitions of recently submitted tasks, which every node reads from its own log. An assignee then
+// needs no call to learn what to run, and duplicate submissions are recognized. All but the newest are kept
+// encoded, because most are never read again.
 import { WireReader } from "../../wire/reader.js";
 import { SubmitCommand } from "../../gen/mesh/v1/command.js";
 import { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -8,25 +8,25 @@ import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import { IDEMPOTENCY_WINDOW_MS, idempotencyKeyOf } from "./definition-rules.js";
 import { pinsLargerBuffer } from "../../wire/payload.js";
 
-/** What a submission weighs beside its bytes, and what each id and each key of its tasks does. */
+/** Estimated memory overhead of a submission, and of each task ID and key in it. */
 const SUBMISSION_OVERHEAD_BYTES = 300;
 const NAME_OVERHEAD_BYTES = 200;
-/** Submissions whose tasks are kept decoded, by their bytes: those that are about to be assigned. */
+/** Encoded size of the newest submissions, which stay decoded because they are about to be assigned. */
 const MAX_DECODED_BYTES = 64 * 1024;
 
 interface Held {
   readonly id: string;
   readonly idempotencyKey: string;
-  /** The submission, and where in it the definition begins, with its length. */
+  /** The encoded submission, and the offset of the length-prefixed definition in it. */
   readonly encoded: Uint8Array;
   readonly start: number;
   decoded: TaskDefinition | undefined;
-  /** Once it has ended: the number of removals that preceded that. */
+  /** Set when the task finishes, to the number of removals so far. */
   endedAfterRemovals: number | undefined;
   isEdited?: true;
 }
 
-/** What was submitted together is forgotten together. */
+/** Tasks that were submitted together are evicted together. */
 interface Submission {
   readonly tasks: readonly Held[];
   readonly encodedBytes: number;
@@ -44,7 +44,7 @@ export class DefinitionCache {
   #sizeBytes = 0;
   #decodedBytes = 0;
 
-  /** @param maxBytes bound of the memory held, about; the oldest go first. */
+  /** @param maxBytes approximate memory limit. The oldest submissions are evicted first. */
   constructor(maxBytes: number) {
     this.#maxBytes = maxBytes;
   }
@@ -54,7 +54,7 @@ export class DefinitionCache {
     return held && definitionOf(held);
   }
 
-  /** The task that was submitted under an idempotency key, while the key's window lasts. */
+  /** The task submitted with an idempotency key, until the key's window expires. */
   ofKey(key: string, nowMs: number): TaskDefinition | undefined {
     const held = this.#byKey.get(key);
     if (held === undefined) return undefined;
@@ -62,7 +62,7 @@ export class DefinitionCache {
     return definition.createdAtMs + IDEMPOTENCY_WINDOW_MS > nowMs ? definition : undefined;
   }
 
-  /** Whether the task, known here, has reached its end; it may have been run again since. */
+  /** Whether the task is cached and has finished. It may have been retried since. */
   hasEnded(id: string): boolean {
     return this.#byId.get(id)?.endedAfterRemovals !== undefined;
   }
@@ -81,26 +81,26 @@ export class DefinitionCache {
     if (held !== undefined) held.isEdited = true;
   }
 
-  /** Whether tasks have been removed since it ended. Only Redis knows which ones. */
+  /** Whether any tasks have been removed since this one finished. Only Redis knows which. */
   mayBeRemoved(id: string): boolean {
     return (this.#byId.get(id)?.endedAfterRemovals ?? Infinity) < this.#removals;
   }
 
-  /** Notes a command that removes finished tasks. */
+  /** Records a command that removes finished tasks. */
   markRemoval(): void {
     this.#removals += 1;
   }
 
-  /** Notes that the task has reached its end; no effect on one that is not known here. */
+  /** Records that the task has finished. Does nothing if it is not cached. */
   markEnded(id: string): void {
     const held = this.#byId.get(id);
     if (held !== undefined) held.endedAfterRemovals ??= this.#removals;
   }
 
   /**
-   * Tasks were submitted; the oldest give way where the memory is full.
+   * Adds submitted tasks, evicting the oldest if the cache is full.
    *
-   * @param encoded the command that submits exactly these
+   * @param encoded the command that submits exactly these tasks
    */
   add(
     tasks: readonly TaskDefinition[],

@@ -1,4 +1,4 @@
-// What follows from the definition of a task alone, so that every node says the same of it.
+// Rules that depend only on a task's definition, so that every node reaches the same result.
 import { keysNotSupported } from "../../contract/input/concurrency-keys.js";
 import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 import { KeyScope, type TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -11,15 +11,15 @@ import {
   METADATA_SINCE,
 } from "./mesh-version.js";
 
-/** How long an idempotency key stands for the task that was submitted with it, milliseconds. */
+/** How long an idempotency key refers to the task submitted with it. */
 export const IDEMPOTENCY_WINDOW_MS = 24 * 60 * 60 * 1000;
 
-/** A mesh that has just begun hears of its nodes within this time. */
+/** A newly started mesh learns the versions of its nodes within this time. */
 const RETRY_AFTER_MS = 1_000;
 
 const MAX_DEPENDENCIES_BEFORE_FAMILY = 100;
 
-/** When the task is dead where it has not completed; 0 for never. Milliseconds since the epoch. */
+/** When the task becomes dead unless it has completed, in milliseconds since the epoch. 0 means never. */
 export function deadlineAtMs({
   createdAtMs,
   deadlineMs,
@@ -27,7 +27,7 @@ export function deadlineAtMs({
   return deadlineMs === 0 ? 0 : createdAtMs + deadlineMs;
 }
 
-/** Whether Redis alone knows if the task is new, and pending: that depends on other tasks. */
+/** Whether only Redis can tell if the task is new and pending, because that depends on other tasks. */
 export function dependsOnOthers(
   task: Pick<TaskDefinition, "uniqueKey" | "debounce" | "after" | "placement">,
 ): boolean {
@@ -62,9 +62,9 @@ export function idempotencyKeyOf(task: TaskDefinition): string {
 }
 
 /**
- * A task as every member of the mesh can keep it: those of the release before would lose what is new. A parent is left
- * out meanwhile, metadata are refused.
- * @param version that the mesh speaks
+ * Adapts a definition to the mesh version, because older members would drop newer fields. Until they are
+ * supported, a parent is omitted and metadata is rejected.
+ * @param version the active mesh version
  * @throws QueueError "not_upgraded"
  */
 export function asSpoken(definition: TaskDefinition, version: number): TaskDefinition {

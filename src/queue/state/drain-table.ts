@@ -1,16 +1,16 @@
-// The nodes that are to leave, as every node holds them in memory: they change only by applying the
-// log, so that the decision to drain one outlives the leader that took it.
+// Tracks the nodes that are being drained. Every node holds the table in memory and changes it only by applying
+// the log, so a drain survives a leader change.
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 
-/** Decisions kept, the newest; a name that is used again takes the place of its older one. */
+/** Only the newest drains are kept. Draining a name again replaces its record. */
 export const MAX_DRAINS = 1_024;
 
 export interface DrainRecord {
   readonly nodeId: string;
-  /** Start of the process that is drained; 0 for whatever ran before `atMs`. */
+  /** Start time of the drained process. 0 means any process started by `atMs`. */
   readonly startedAtMs: number;
-  /** When it was decided. */
+  /** When the drain was proposed. */
   readonly atMs: number;
 }
 
@@ -18,7 +18,7 @@ export class DrainTable {
   /** In the order of the log. */
   readonly #byNode = new Map<string, DrainRecord>();
 
-  /** Applies the commands of an entry. Reads no clock; the same log gives the same table. */
+  /** Applies the commands of an entry. Deterministic: it reads no clock. */
   apply(batch: CommandBatch): void {
     for (const { kind } of batch.commands) {
       if (kind?.$case === "drainNode") this.#keep({ ...kind.value, atMs: batch.atMs });
@@ -26,10 +26,10 @@ export class DrainTable {
   }
 
   /**
-   * Whether the process of the node that was started then is to leave. A later one under the same
-   * name is not: who starts a node again wants it back.
+   * Whether the node's process with this start time is drained. A later process with the same name is not,
+   * because restarting a node returns it to service.
    *
-   * @param startedAtMs as the process says itself; undefined: none has been heard of since
+   * @param startedAtMs as the process reports it, or undefined if none has reported since
    */
   holds(nodeId: string, startedAtMs: number | undefined): boolean {
     const record = this.#byNode.get(nodeId);
@@ -40,17 +40,16 @@ export class DrainTable {
       : startedAtMs === record.startedAtMs;
   }
 
-  /** The newest decision that the node is to leave. */
+  /** The node's latest drain. */
   get(nodeId: string): DrainRecord | undefined {
     return this.#byNode.get(nodeId);
   }
 
-  /** All there is, for a snapshot. */
   toSnapshot(): readonly DrainRecord[] {
     return [...this.#byNode.values()];
   }
 
-  /** Puts the content of a snapshot in the place of everything. */
+  /** Replaces the table with the contents of a snapshot. */
   restore(records: readonly DrainRecord[]): void {
     this.#byNode.clear();
     for (const record of records) this.#keep(record);

@@ -4,10 +4,10 @@ import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import type { CommittedEntry } from "./committed-entry.js";
 
-// The newest committed entries that this node proposed as the leader, as it made them: it applies them to
-// Redis moments later. Whatever is older, or another's, is read from the log.
+// Caches the newest committed entries that this leader proposed, because it applies them to Redis moments
+// later. Older entries, and those of other leaders, are read from the log.
 
-/** What an entry weighs besides its commands. */
+/** Estimated size of an entry without its commands. */
 const ENTRY_OVERHEAD_BYTES = 256;
 
 interface Decoded {
@@ -21,8 +21,8 @@ export class DecodedEntries {
   #bytes = 0;
 
   /**
-   * @param maxBytes bound of what is held, counted as encoded: decoded it takes five to ten times as
-   *   much. The newest entry is held whatever it weighs.
+   * @param maxBytes limit on the encoded size; decoded entries take five to ten times as much. The newest entry
+   *   is always kept.
    */
   constructor(maxBytes: number) {
     this.#maxBytes = maxBytes;
@@ -32,7 +32,7 @@ export class DecodedEntries {
     return this.#entries.get(index)?.entry;
   }
 
-  /** Takes in an entry that comes after the last one. */
+  /** Adds an entry, which must come after the last one. */
   push(entry: CommittedEntry, encodedBytes: number): void {
     const bytes = ENTRY_OVERHEAD_BYTES + encodedBytes;
     this.#entries.set(entry.index, { entry, bytes });
@@ -48,9 +48,8 @@ export class DecodedEntries {
   }
 }
 
-// The entries that this node has proposed as the leader, as it made them: it need not decode its own
-// bytes once they are committed. The bytes are the truth: an entry of another term is not the one
-// that was proposed, and is decoded like any other.
+// Keeps the entries that this leader proposed, so that it need not decode them once they are committed. The log
+// is authoritative: an entry of another term is not the proposed one, and is decoded as usual.
 
 export interface ProposedEntry {
   readonly index: number;
@@ -60,14 +59,14 @@ export interface ProposedEntry {
 }
 
 export class ProposedEntries {
-  /** Bounded by what Raft lets be uncommitted: each goes when an entry with its index is applied. */
+  /** Bounded by Raft's limit on uncommitted entries. Each is removed when its index is applied. */
   readonly #byIndex = new Map<number, ProposedEntry>();
 
   add(entry: ProposedEntry): void {
     this.#byIndex.set(entry.index, entry);
   }
 
-  /** The entry that was proposed, where it is the one that was committed; it is let go of. */
+  /** Removes the entry proposed at this index, and returns it if it is the one that was committed. */
   take({ index, term }: Pick<CommittedEntry, "index" | "term">): CommittedEntry | undefined {
     const proposed = this.#byIndex.get(index);
     if (proposed === undefined) return undefined;
@@ -80,13 +79,13 @@ export class ProposedEntries {
   }
 }
 
-// Where an entry of the log has its submissions: found without decoding anything.
+// Locates the submissions in a log entry without decoding it.
 
-/** Of the fields `commands` of CommandBatch and `submit` of Command. */
+/** Tags of `CommandBatch.commands` and `Command.submit`. */
 const COMMANDS_TAG = (2 << 3) | WireType.LengthDelimited;
 const SUBMIT_TAG = (1 << 3) | WireType.LengthDelimited;
 
-/** The bytes of each command that submits tasks, in order; not of those in the operations of clients. */
+/** The bytes of each submit command, in order. Excludes those wrapped in client operations. */
 export function encodedSubmissions(entry: Uint8Array): Uint8Array[] {
   const found: Uint8Array[] = [];
   const reader = new BinaryReader(entry);

@@ -1,10 +1,10 @@
-// The generic cell rate algorithm (ITU-T I.371, virtual scheduling) in whole numbers: a rate limit
-// whose whole state is one time, the same on every node that saw the same starts.
+// The generic cell rate algorithm (ITU-T I.371, virtual scheduling) in integer arithmetic. The state of a rate
+// limit is a single time, identical on every node that saw the same starts.
 import type { RateLimit } from "../../gen/mesh/v1/queue.js";
 
 /**
- * The theoretical arrival time: when the next start would come, were all of them spaced evenly. It is
- * `wholeMs` + `parts` / count, so that no start is rounded away; `0 <= parts < count`.
+ * The theoretical arrival time: when the next start would occur if starts were evenly spaced. It is `wholeMs` +
+ * `parts` / count, with `0 <= parts < count`, which avoids rounding errors.
  */
 export interface RateState {
   readonly wholeMs: number;
@@ -13,17 +13,17 @@ export interface RateState {
 
 export const UNUSED_RATE: RateState = { wholeMs: 0, parts: 0 };
 
-/** From when on the next task may start, milliseconds since the epoch. */
+/** The earliest time at which the next task may start, in milliseconds since the epoch. */
 export function nextStartMs({ count, perMs, burst }: RateLimit, state: RateState): number {
   return state.wholeMs + Math.ceil((state.parts - (burst - 1) * perMs) / count);
 }
 
 /**
- * The state after a start at `atMs`. In any time from one start to another, w milliseconds later, fewer
- * than burst + (w + 1) × count / perMs tasks start.
+ * The state after a start at `atMs`. Between any two starts that are w milliseconds apart, fewer than burst +
+ * (w + 1) × count / perMs tasks start.
  */
 export function afterStart({ count, perMs }: RateLimit, state: RateState, atMs: number): RateState {
-  // The clock counts whole milliseconds: who was due within the last one is not late.
+  // The clock has millisecond resolution, so a start due within the last millisecond is not late.
   const isDue = state.wholeMs >= atMs || (state.wholeMs === atMs - 1 && state.parts > 0);
   const base = isDue ? state : { wholeMs: atMs, parts: 0 };
   const parts = base.parts + perMs;
@@ -31,8 +31,8 @@ export function afterStart({ count, perMs }: RateLimit, state: RateState, atMs: 
 }
 
 /**
- * The state under another limit that is set at `atMs`: what was used up stays so, but a queue never
- * waits longer than if it had used up its whole burst just now.
+ * The state after the limit changes at `atMs`. Used allowance stays used, but a queue never waits longer than
+ * if it had just spent its whole burst.
  */
 export function underLimit(
   { count, perMs, burst }: RateLimit,

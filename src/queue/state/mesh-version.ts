@@ -1,16 +1,16 @@
-// The version that a mesh speaks: what is new in a later one is used only once every member understands it.
-// It changes by applying the log alone, and never goes back: each node works beside the release before it,
-// and an older one is told by name why it cannot take part any more.
+// Tracks the mesh version. A feature is used only once every member supports its version. The version changes
+// only by applying the log, and never decreases. Each release can run alongside the previous one, and a node
+// that is too old exits with an explicit error.
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 
 /**
- * The latest version that this program understands. Counted up with anything in the log, in a snapshot, in
- * Redis or on the wire that a program of before would misread; what is new then asks `MeshVersion.active`.
+ * The latest version that this release supports. Increment it for any change to the log, snapshots, Redis or
+ * the wire format that an older release would misread, and gate the change on `MeshVersion.active`.
  */
 export const SPOKEN_VERSION = 4;
-/** That of a mesh which has decided none, and of a node that does not say. */
+/** The version of a mesh that has activated none, and of a node that reports none. */
 export const FIRST_VERSION = 1;
-/** From here on the definitions of tasks have a parent and metadata. */
+/** From this version on, task definitions have a parent and metadata. */
 export const METADATA_SINCE = 2;
 /** From this version on, tasks can be assigned ahead of a free slot and returned without an attempt. */
 export const PREFETCH_SINCE = 3;
@@ -54,7 +54,7 @@ export { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 export { TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 
-/** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */
+/** The log or a snapshot has a later version than this release supports. The node must be upgraded. */
 export class VersionTooNew extends Error {
   override readonly name = "VersionTooNew";
   readonly exitLine: string;
@@ -69,7 +69,7 @@ export class VersionTooNew extends Error {
   }
 }
 
-/** The version that stands there. @throws VersionTooNew */
+/** Returns the version if it is supported. @throws VersionTooNew */
 export function understood(version: number, where: string): number {
   if (version > SPOKEN_VERSION) throw new VersionTooNew(where, version);
   return version;
@@ -84,7 +84,7 @@ export class MeshVersion {
 
   /**
    * Applies the commands of an entry.
-   * @throws VersionTooNew for what this program does not understand: it must not go on without it
+   * @throws VersionTooNew for an unknown command or version, which the node must not skip
    */
   apply(index: number, { commands }: CommandBatch): void {
     for (const { kind } of commands) {
@@ -101,12 +101,11 @@ export class MeshVersion {
     }
   }
 
-  /** All there is, for a snapshot. */
   toSnapshot(): readonly number[] {
     return [this.#active];
   }
 
-  /** Puts the content of a snapshot, which is understood, in the place of everything. */
+  /** Restores the version from a snapshot, which must be of a supported version. */
   restore([version = FIRST_VERSION]: readonly number[]): void {
     this.#active = Math.max(FIRST_VERSION, version);
   }

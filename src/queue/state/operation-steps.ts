@@ -1,4 +1,4 @@
-// Cuts an entry into what takes effect: a call that was known before, or has expired, is left out.
+// Splits an entry into the steps that take effect. Duplicate and expired operations are omitted.
 import type {
   Command,
   CommandBatch,
@@ -15,15 +15,13 @@ import {
 import { NO_LIMITS, type QueueTable } from "./queue-table.js";
 import type { ScheduleTable } from "./schedule-table.js";
 
-/** Commands that are applied together, and the operation that they are of. */
+/** Commands that are applied together, and the operation that they belong to. */
 export interface Step {
   readonly batch: CommandBatch;
   readonly operationId: string | undefined;
 }
 
-/**
- * @param begin notes an operation; returns whether it takes effect
- */
+/** @param begin records an operation and returns whether it takes effect */
 export function* stepsOf(
   batch: CommandBatch,
   begin: (operate: OperateCommand) => boolean,
@@ -48,8 +46,8 @@ export function* stepsOf(
   if (plain.length > 0) yield { batch: { atMs, commands: plain }, operationId: undefined };
 }
 
-// What the replicated tables answer to a call: fixed as it takes effect, so that one that is sent again
-// is told the same, whatever has changed since.
+// Computes the response to an operation from the replicated tables. It is fixed when the operation takes
+// effect, so a resend gets the same response despite later changes.
 
 interface Tables {
   readonly queues: QueueTable;
@@ -57,9 +55,9 @@ interface Tables {
 }
 
 /**
- * Call it before the command is applied, and what it returns behind it.
+ * Call this before applying the command, and call the returned function afterwards.
  *
- * @returns undefined where the tables have nothing to say
+ * @returns undefined if the response does not come from the tables
  */
 export function pendingResponse(
   { queues, schedules }: Tables,

@@ -1,19 +1,19 @@
-// The calls of clients that have taken effect, as every node holds them in memory: one that comes again
-// is recognised until its expiry, whoever leads by then (dissertation §6.3). What is forgotten has
-// expired, and what has expired takes no effect: forgetting changes nothing.
+// Deduplicates client operations (dissertation §6.3). Every node holds the table in memory, so any leader
+// recognizes a resend until it expires. Only expired operations are evicted, and those take no effect, so
+// eviction is safe.
 import type { OperateCommand } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { OperationRecord } from "../../gen/mesh/v1/snapshot.js";
 
-/** Operations known at a time; the leader takes no more, so that none is forgotten before its expiry. */
+/** The leader rejects operations beyond this limit, so that none is evicted before it expires. */
 export const MAX_OPERATIONS = 200_000;
-/** What they and their answers may take in memory. */
+/** Memory limit for operations and their responses. */
 export const MAX_OPERATION_BYTES = 64 * 1024 * 1024;
-/** How far ahead an expiry may be: longer than an idempotency key of a client holds. */
+/** The maximum time to expiry. It exceeds the lifetime of a client's idempotency key. */
 export const MAX_OPERATION_LIFETIME_MS = 15 * 60_000;
 
 const RECORD_OVERHEAD_BYTES = 200;
-/** Records are forgotten together that expire within so much of one another. */
+/** Records that expire in the same interval are evicted together. */
 const BUCKET_MS = 10_000;
 
 const NOTHING = Buffer.alloc(0);
@@ -22,7 +22,7 @@ export type KnownOperation = Readonly<OperationRecord>;
 
 export class OperationTable {
   readonly #byId = new Map<string, KnownOperation>();
-  /** Ids by when they are to be forgotten; those whose expiry was put off are in a later one, too. */
+  /** IDs by eviction bucket. An ID whose expiry was extended is also in a later bucket. */
   readonly #byExpiry = new Map<number, string[]>();
   #sizeBytes = 0;
   #forgottenThrough = 0;
@@ -35,7 +35,6 @@ export class OperationTable {
     return this.#sizeBytes;
   }
 
-  /** What is known of the operation, by its id. */
   get(id: string): KnownOperation | undefined {
     return this.#byId.get(id);
   }
@@ -47,7 +46,7 @@ export class OperationTable {
   }
 
   /**
-   * The operation is in the entry at `index`. One that is known stays known until the later expiry.
+   * Records an operation from the entry at `index`. A duplicate extends the record to the later expiry.
    *
    * @returns whether it takes effect
    */
@@ -67,18 +66,17 @@ export class OperationTable {
     return false;
   }
 
-  /** What an operation that took effect is answered with. */
+  /** Stores the response to an operation that took effect. */
   answered(id: string, answer: Uint8Array): void {
     const known = this.#byId.get(id);
     if (known !== undefined) this.#put({ ...known, answer: Buffer.from(answer) });
   }
 
-  /** All there is, for a snapshot. */
   toSnapshot(): readonly KnownOperation[] {
     return [...this.#byId.values()];
   }
 
-  /** Puts the content of a snapshot in the place of everything. */
+  /** Replaces the table with the contents of a snapshot. */
   restore(records: readonly KnownOperation[]): void {
     this.#byId.clear();
     this.#byExpiry.clear();
@@ -99,7 +97,7 @@ export class OperationTable {
   }
 
   #forget(atMs: number): void {
-    // Of the bucket of now some have not expired yet.
+    // Some records in the current bucket have not expired yet.
     const through = bucketOf(atMs) - 1;
     if (through <= this.#forgottenThrough) return;
     this.#forgottenThrough = through;

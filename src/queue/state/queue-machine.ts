@@ -1,5 +1,5 @@
-// The state machine behind the log: every committed entry passes through here, in order, on every
-// node, and whoever needs to know is told what it changed.
+// The queue's Raft state machine. Every node applies committed entries here in order, and listeners are
+// notified of the changes.
 import type { Command, CommandBatch, OperateCommand } from "../../gen/mesh/v1/command.js";
 import { AssignmentTable } from "./assignment-table.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
@@ -31,9 +31,9 @@ import { readTables, RECOVERED_FORMAT, tableFrames } from "./snapshot-format.js"
 import { TypeTable } from "./type-table.js";
 import { WorkerStatistics } from "./worker-stats.js";
 
-/** Definitions kept for assignees and for submissions that are sent twice. */
+/** Cache limit for the definitions that assignees and deduplication need. */
 const MAX_DEFINITION_BYTES = 24 * 1024 * 1024;
-/** Some 40,000 submissions. */
+/** About 40,000 submissions. */
 const MAX_DECODED_BYTES = 4 * 1024 * 1024;
 
 type SnapshotIndex = Pick<SnapshotMeta, "index">;
@@ -42,22 +42,22 @@ export interface AppliedEntry {
   readonly index: number;
   readonly term: number;
   readonly changes: readonly QueueChange[];
-  /** Something that people have set may be another than before: see `settings`. */
+  /** Whether the entry may have changed the settings. See `settings`. */
   readonly changesSettings: boolean;
 }
 
-/** The tables as they are after one entry. */
+/** The tables as of one log entry. */
 export interface TableImage {
   readonly tableIndex: number;
   readonly lastAtMs: number;
-  /** In the format of a snapshot. */
+  /** In the snapshot format. */
   readonly frames: Iterable<Uint8Array>;
 }
 
-/** Where the rest of a snapshot comes from: the tasks, which are in Redis. */
+/** Supplies the part of a snapshot that is in Redis: the tasks. */
 export interface SnapshotSource {
   take(machine: QueueMachine, signal: AbortSignal): Promise<StateSnapshot | undefined>;
-  /** The log must keep what is behind this entry. */
+  /** The log must keep the entries after this index. */
   mayCompactThrough(): number;
 }
 
@@ -76,7 +76,7 @@ export class QueueMachine implements StateMachine {
   readonly statistics = new WorkerStatistics();
   readonly #tables = replicatedTables(this);
   readonly #restoreListeners = new Set<(meta: SnapshotIndex, tableIndex: number) => void>();
-  /** The tables hold what entries up to here did, where they come from a snapshot. */
+  /** After a restore, the tables already reflect the entries up to this index. */
   #tableIndex = 0;
   readonly #recent = new DecodedEntries(MAX_DECODED_BYTES);
   readonly #proposed = new ProposedEntries();
@@ -87,20 +87,19 @@ export class QueueMachine implements StateMachine {
   #recoveredIndex: number | undefined;
 
   /**
-   * @param source none: no snapshots are taken
-   * @param onContradiction the log says what cannot be; it changed nothing
+   * @param source if omitted, no snapshots are taken
+   * @param onContradiction called when a conflicting assignment in the log is ignored
    */
   constructor(source?: SnapshotSource, onContradiction: (text: string) => void = () => undefined) {
     this.#source = source;
     this.#onContradiction = onContradiction;
   }
 
-  /** Index of the last entry that was applied here. */
   get appliedIndex(): number {
     return this.#appliedIndex;
   }
 
-  /** Leader's time of the newest entry: a new leader's clock must not be behind it. */
+  /** The log time of the newest entry. A new leader's clock must not be behind it. */
   get lastAtMs(): number {
     return this.#lastAtMs;
   }
@@ -110,24 +109,24 @@ export class QueueMachine implements StateMachine {
     return this.#recoveredIndex;
   }
 
-  /** Calls the listener after each entry; returns how to end that. */
+  /** Calls the listener after each entry. Returns a function that unsubscribes. */
   onApplied(listener: (entry: AppliedEntry) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
-  /** Calls the listener when a snapshot has taken the place of everything; returns how to end that. */
+  /** Calls the listener after a snapshot has replaced the state. Returns a function that unsubscribes. */
   onRestored(listener: (meta: SnapshotIndex, tableIndex: number) => void): () => void {
     this.#restoreListeners.add(listener);
     return () => this.#restoreListeners.delete(listener);
   }
 
-  /** This node, which leads, has proposed an entry: it need not be decoded when it is committed. */
+  /** Remembers an entry that this leader proposed, so that it need not be decoded when committed. */
   proposed(entry: ProposedEntry): void {
     this.#proposed.add(entry);
   }
 
-  /** Applies committed entries in order, and tells the listeners after each what it changed. */
+  /** Applies committed entries in order, and notifies the listeners after each. */
   apply(entries: readonly Entry[]): void {
     for (const entry of entries) {
       const proposed = this.#proposed.take(entry);
@@ -147,10 +146,7 @@ export class QueueMachine implements StateMachine {
     }
   }
 
-  /**
-   * The state as a snapshot; undefined where there is no source of snapshots, or none to be had
-   * now.
-   */
+  /** Takes a snapshot. Undefined if there is no snapshot source, or it is unavailable. */
   snapshot(_applied: LogIndex, signal: AbortSignal): Promise<StateSnapshot | undefined> {
     return this.#source?.take(this, signal) ?? Promise.resolve(undefined);
   }
@@ -160,19 +156,19 @@ export class QueueMachine implements StateMachine {
     return this.#snapshotNeededAt;
   }
 
-  /** The log must keep what is behind this entry. */
+  /** The log must keep the entries after this index. */
   mayCompactThrough(): LogIndex {
     return logIndex(this.#source?.mayCompactThrough() ?? this.#appliedIndex);
   }
 
-  /** The tables as they are now: encoded at once, so that later entries change nothing of it. */
+  /** Encodes the tables immediately, so that later entries do not affect the image. */
   tableImage(): TableImage {
     const frames = this.#tables.flatMap(({ name, records }) => [...tableFrames(name, records())]);
     const tableIndex = Math.max(this.#tableIndex, this.#appliedIndex);
     return { tableIndex, lastAtMs: this.#lastAtMs, frames };
   }
 
-  /** What people have set, as frames of a snapshot. */
+  /** The settings tables, as snapshot frames. */
   settings(): { readonly index: number; readonly tables: Uint8Array } {
     const frames = this.#tables
       .filter((table) => table.isSetting)
@@ -181,8 +177,8 @@ export class QueueMachine implements StateMachine {
   }
 
   /**
-   * Reads the tables; the tasks behind them are for Redis, should it need them one day. A snapshot that is
-   * refused changes nothing.
+   * Restores the tables from a snapshot. The tasks that follow them are read only if Redis needs them. A
+   * rejected snapshot changes nothing.
    * @throws SnapshotUnreadable, VersionTooNew, and what `content` throws
    */
   async restore(meta: SnapshotIndex, content: AsyncIterable<Uint8Array>): Promise<void> {
@@ -198,17 +194,17 @@ export class QueueMachine implements StateMachine {
     for (const listener of this.#restoreListeners) listener(meta, header.tableIndex);
   }
 
-  /** The entry as this node proposed it, where it was applied a short while ago. */
+  /** The entry, if this node proposed it and applied it recently. */
   recent(index: number): CommittedEntry | undefined {
     return this.#recent.get(index);
   }
 
-  /** Applies the entry to the tables, unless they come from a snapshot that has it. */
+  /** Applies the entry to the tables, unless a restored snapshot already includes it. */
   #change({ index, batch }: CommittedEntry, data: Uint8Array): readonly QueueChange[] {
     if (batch === undefined) return [];
     const submissions = encodedSubmissions(data);
     if (index <= this.#tableIndex) {
-      // Which calls took effect is known of those that have not expired: the others are of no matter.
+      // The table shows which unexpired operations took effect. Expired ones no longer matter.
       const tookEffect = ({ operation }: OperateCommand): boolean =>
         this.operations.get(operation?.id ?? "")?.index === index;
       for (const step of stepsOf(batch, tookEffect)) {
@@ -246,7 +242,7 @@ export class QueueMachine implements StateMachine {
     return changes;
   }
 
-  /** @param submissions what is left of the entry's submissions, as they are encoded */
+  /** @param submissions the entry's remaining encoded submissions */
   #learn({ batch, operationId }: Step, submissions: Uint8Array[]): void {
     for (const { kind } of batch.commands) {
       if (kind?.$case === "edit")
@@ -258,8 +254,8 @@ export class QueueMachine implements StateMachine {
   }
 
   /**
-   * An entry that the tables from a snapshot have already: only which tasks ended is taken note of, for
-   * when they are submitted again.
+   * For an entry that the restored tables already include, records only which tasks finished, in case they are
+   * resubmitted.
    */
   #recall({ commands }: CommandBatch): void {
     for (const { kind } of commands) {
@@ -284,7 +280,7 @@ export class QueueMachine implements StateMachine {
       case "overdue":
         this.definitions.markEnded(change.taskId);
         break;
-      // Whether it runs again Redis alone knows: a task that has completed does not.
+      // Only Redis knows whether a retry takes effect: a completed task is not retried.
       case "retried":
       case "submitted":
       case "assigned":

@@ -1,6 +1,5 @@
-// What is set for named queues, as every node holds it in memory: it changes only by applying the
-// log, so that a pause outlives the leader, and a new leader's rate limits go on where the last one's
-// were.
+// The settings of named queues. Every node holds the table in memory and changes it only by applying the log,
+// so pauses and rate limit state survive a leader change.
 import { hasRetention, isRetentionOnly } from "../../contract/resources/queue.js";
 import { hasKeyLimits } from "../../contract/input/concurrency-keys.js";
 import type { CommandBatch, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
@@ -13,7 +12,7 @@ import type {
 import { afterStart, nextStartMs, type RateState, underLimit, UNUSED_RATE } from "./gcra.js";
 import { KeyRates } from "./key-rates.js";
 
-/** Queues for which something is set; past it a new one changes nothing, and the leader refuses it. */
+/** Beyond this limit, the leader rejects settings for a new queue, and applying them has no effect. */
 export const MAX_CONFIGURED_QUEUES = 10_000;
 export const DEFAULT_WEIGHT = 1;
 export const NO_LIMITS: QueueLimits = { concurrency: 0, rate: undefined, weight: DEFAULT_WEIGHT };
@@ -39,14 +38,14 @@ export class QueueTable {
   /** A separate table in snapshots. */
   readonly keyRates = new KeyRates();
   readonly #byName = new Map<string, Entry>();
-  /** How many of them have a rate limit: the starts of others need not be looked at. */
+  /** Number of queues with a rate limit. If there are none, assignments need not be inspected. */
   #rated = 0;
 
   get size(): number {
     return this.#byName.size;
   }
 
-  /** Undefined where nothing is set for the queue. */
+  /** Undefined if the queue has no settings. */
   get(name: string): QueueControls | undefined {
     return this.#byName.get(name)?.controls;
   }
@@ -59,12 +58,12 @@ export class QueueTable {
     return this.#byName.get(name)?.controls.paused === true;
   }
 
-  /** The limits of a queue; the defaults where none are set. */
+  /** The limits of a queue, or the defaults. */
   limitsOf(name: string): QueueLimits {
     return this.#byName.get(name)?.controls.limits ?? NO_LIMITS;
   }
 
-  /** Those for which something is set, by people or by the configuration. */
+  /** The queues that have settings, from an operator or from the configuration. */
   all(): Iterable<QueueControls> {
     return Array.from(this.#byName.values(), ({ controls }) => controls);
   }
@@ -73,14 +72,14 @@ export class QueueTable {
     return this.#byName.keys();
   }
 
-  /** From when on the rate lets the next task of the queue start; 0 where it has no limit. */
+  /** The earliest time at which the rate limit allows another start, or 0 if there is no limit. */
   nextStartMs(name: string): number {
     const entry = this.#byName.get(name);
     const rate = entry?.controls.limits.rate;
     return entry === undefined || rate === undefined ? 0 : nextStartMs(rate, entry.rate);
   }
 
-  /** Applies the commands of an entry. Reads no clock; the same log gives the same table. */
+  /** Applies the commands of an entry. Deterministic: it reads no clock. */
   apply(batch: CommandBatch): void {
     for (const { kind } of batch.commands) {
       if (kind?.$case === "configureQueue") this.configure(kind.value, batch.atMs);
@@ -92,7 +91,7 @@ export class QueueTable {
     }
   }
 
-  /** As the command at `atMs` says. Nothing is kept of a queue for which nothing is set any more. */
+  /** Applies a command at `atMs`. A queue that is left without settings is removed. */
   configure({ name, paused, limits, configured }: ConfigureQueueCommand, atMs: number): void {
     const before = this.#byName.get(name);
     if (before === undefined && this.#byName.size >= MAX_CONFIGURED_QUEUES) return;
@@ -112,7 +111,7 @@ export class QueueTable {
     this.#put(after, rate === undefined || isSameRate ? used : underLimit(rate, used, atMs));
   }
 
-  /** A task of the queue started at `atMs`. */
+  /** Charges a task start to the rate limits of its queue and key. */
   started(name: string, atMs: number, key?: string): void {
     const entry = this.#byName.get(name);
     const rate = entry?.controls.limits.rate;
@@ -121,7 +120,6 @@ export class QueueTable {
     if (key !== undefined && keyRate !== undefined) this.keyRates.started(name, key, keyRate, atMs);
   }
 
-  /** All there is, for a snapshot. */
   toSnapshot(): QueueRecord[] {
     return [...this.#byName.values()].map(({ controls, rate }) => ({
       controls,
@@ -130,7 +128,7 @@ export class QueueTable {
     }));
   }
 
-  /** Puts the content of a snapshot in the place of everything. */
+  /** Replaces the table with the contents of a snapshot. */
   restore(records: readonly QueueRecord[]): void {
     this.#byName.clear();
     this.#rated = 0;
@@ -155,7 +153,7 @@ export class QueueTable {
   }
 }
 
-/** Of limits whose defaults are resolved. */
+/** Both arguments must have their defaults resolved. */
 export function isEqualLimits(a: QueueLimits, b: QueueLimits): boolean {
   return (
     a.concurrency === b.concurrency &&

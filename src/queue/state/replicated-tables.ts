@@ -1,5 +1,5 @@
-// The list of what every node holds in memory of the queue's state: what is not in it is lost where a
-// node begins from a snapshot. A table that is new adds itself here.
+// Lists the in-memory tables that snapshots contain. Add every new table here, or it is lost when a node
+// restores from a snapshot.
 import {
   DrainedNode,
   KeyRatesRecord,
@@ -23,18 +23,18 @@ import type { ScheduleTable } from "./schedule-table.js";
 import type { TypeTable } from "./type-table.js";
 import type { WorkerStatistics } from "./worker-stats.js";
 
-/** A table that changes by applying the log alone, in records of its own making. */
+/** A table that changes only by applying the log, and encodes its own records. */
 export interface ReplicatedTable {
-  /** Stands in snapshots: never to be changed. */
+  /** Stored in snapshots, so it must never change. */
   readonly name: string;
-  /** What people have set, and no task tells: kept beside the tasks in Redis, too. */
+  /** Whether it holds settings, which cannot be derived from tasks. They are also copied to Redis. */
   readonly isSetting: boolean;
-  /** All there is, now. */
+  /** The current contents. */
   readonly records: () => readonly Uint8Array[];
   /**
-   * Reads these, none where the snapshot is older than the table, and changes nothing: that does what is
-   * returned, which puts them in the place of everything.
-   * @throws VersionTooNew, and whatever a record throws that cannot be read
+   * Decodes the records without changing the table, and returns a function that replaces its contents. There
+   * are no records if the snapshot predates the table.
+   * @throws VersionTooNew, or the decoder's error for an unreadable record
    */
   readonly read: (records: readonly Uint8Array[]) => () => void;
 }
@@ -49,7 +49,7 @@ function reading<T>(
   };
 }
 
-/** Every table, as snapshots write it and read it. */
+/** Every table, with its snapshot encoding. */
 export function replicatedTables(tables: {
   readonly table: AssignmentTable;
   readonly schedules: ScheduleTable;
@@ -65,7 +65,7 @@ export function replicatedTables(tables: {
   const { table, schedules, drains, queues, types, operations, statistics, version } = tables;
   return [
     {
-      // First, so that a node which is too old to read on says that, and not what it stumbled over.
+      // First, so that a node that is too old reports the version instead of a decoding error.
       name: "version",
       isSetting: true,
       records: () =>

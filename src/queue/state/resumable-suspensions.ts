@@ -8,7 +8,7 @@ import type { SuspensionRecord } from "../../gen/mesh/v1/snapshot.js";
 import type { AssignmentTable } from "./assignment-table.js";
 import { SUSPENSION_SNAPSHOTS_SINCE } from "./mesh-version.js";
 
-/** If its worker goes away within this time of a suspension, the task is replayed. */
+/** If its worker is lost within this time of a suspension, the task is replayed. */
 export const PROVISIONAL_MS = 60_000;
 const MAX_SUSPENSIONS = 100_000;
 /** The share that is evicted at a time, because finding the oldest entry of a Map is not free. */
@@ -80,7 +80,7 @@ export class ResumableSuspensions {
     const records: SuspensionRecord[] = [];
     for (const suspension of this.#byTask.values()) {
       const { taskId, fence, atMs, process, isSaved } = suspension;
-      // The margin covers a worker that has gone away and has not been noticed yet.
+      // The margin covers a worker whose loss has not been detected yet.
       if (!isSaved || isWoken(suspension) || atMs < lastAtMs - 2 * PROVISIONAL_MS) continue;
       const { workerId, startedAtMs: workerStartedAtMs } = process;
       records.push({ taskId, fence, atMs, workerId, workerStartedAtMs });

@@ -1,5 +1,5 @@
-// The schedules, as every node holds them in memory: they change only by applying the log, so that
-// any node that is elected goes on exactly where the last leader was.
+// The schedules. Every node holds the table in memory and changes it only by applying the log, so a new leader
+// continues exactly where the previous one stopped.
 import type {
   CommandBatch,
   FireScheduleCommand,
@@ -15,7 +15,7 @@ import {
 } from "../../gen/mesh/v1/schedule.js";
 import { payloadText } from "../../wire/payload.js";
 
-/** Schedules of a mesh; past it a new one changes nothing, and the leader refuses it. */
+/** Beyond this limit, the leader rejects a new schedule, and applying it has no effect. */
 export const MAX_SCHEDULES = 10_000;
 
 export interface ScheduleRecord extends Readonly<Omit<ScheduleState, "schedule">> {
@@ -60,7 +60,7 @@ export class ScheduleTable {
     return this.size + added.length - deleted.length <= MAX_SCHEDULES;
   }
 
-  /** Applies the commands of the entry at `index`. Reads no clock; the same log gives the same table. */
+  /** Applies the commands of the entry at `index`. Deterministic: it reads no clock. */
   apply(index: number, batch: CommandBatch): void {
     for (const { kind } of batch.commands) {
       switch (kind?.$case) {
@@ -90,12 +90,11 @@ export class ScheduleTable {
     }
   }
 
-  /** All there is, for a snapshot. */
   toSnapshot(): ScheduleState[] {
     return [...this.#byName.values()];
   }
 
-  /** Puts the content of a snapshot in the place of everything. */
+  /** Replaces the table with the contents of a snapshot. */
   restore(states: readonly ScheduleState[]): void {
     this.#byName.clear();
     this.#unresolved.clear();
@@ -124,7 +123,7 @@ export class ScheduleTable {
     const { schedule, originMs, keepsNext } = command;
     if (schedule === undefined) return;
     const before = this.#byName.get(schedule.name);
-    // As asked for already: its occurrences go on as they are.
+    // An identical definition leaves the occurrences unchanged.
     if (before !== undefined && isSame(before.schedule, schedule)) return;
     if (before === undefined && this.#byName.size >= MAX_SCHEDULES) return;
     // A payload view would keep its log entry in memory for as long as the schedule exists.

@@ -1,4 +1,4 @@
-// The bytes of a snapshot of the queue: frames behind their lengths, read and written as a stream.
+// The queue's snapshot format: length-prefixed frames, read and written as a stream.
 import { MeteredReader } from "../../contract/input/metered-reader.js";
 import {
   type SnapshotEntries,
@@ -18,27 +18,28 @@ export const SNAPSHOT_FORMAT = 1;
 export const RECOVERED_FORMAT = 2;
 
 /**
- * Layout of a task's state, which a snapshot holds as Redis stores it (redis/run-state.ts,
- * redis/scripts/lib/state.lua). To be counted up with each change of it, there and in redis/scripts/lib/applied.lua.
+ * The layout version of a task's state, which a snapshot holds as Redis stores it (redis/run-state.ts,
+ * redis/scripts/lib/state.lua). Increment it with every layout change, here and in
+ * redis/scripts/lib/applied.lua.
  */
 export const STATE_LAYOUT = 4;
-/** The oldest one that is still read as it is. */
+/** The oldest layout that can be read without conversion. */
 const OLDEST_STATE_LAYOUT = 3;
 
 const LENGTH_BYTES = 4;
-/** A piece of a dump is about 1 MiB, and one task with its data beyond that. */
+/** A chunk of a dump is about 1 MiB, plus one task with its data. */
 const MAX_FRAME_BYTES = 64 * 1024 * 1024;
 /** Records of a table share a frame up to this size. */
 const TABLE_FRAME_BYTES = 256 * 1024;
 
 export type SnapshotContent = NonNullable<SnapshotFrame["content"]>;
 
-/** A snapshot that this version cannot read, or that is not whole. */
+/** The snapshot is incomplete, or this version cannot read it. */
 export class SnapshotUnreadable extends Error {
   override readonly name = "SnapshotUnreadable";
 }
 
-/** A frame behind its length. */
+/** Encodes a frame with its length prefix. */
 export function encodeFrame(content: SnapshotContent): Uint8Array {
   const body = SnapshotFrame.encode({ content });
   const frame = Buffer.allocUnsafe(LENGTH_BYTES + body.length);
@@ -47,7 +48,7 @@ export function encodeFrame(content: SnapshotContent): Uint8Array {
   return frame;
 }
 
-/** A table in frames of bounded size. */
+/** Splits a table into frames of limited size. */
 export function* tableFrames(name: string, records: Iterable<Uint8Array>): Generator<Uint8Array> {
   let some: Buffer[] = [];
   let bytes = 0;
@@ -64,7 +65,7 @@ export function* tableFrames(name: string, records: Iterable<Uint8Array>): Gener
 }
 
 /**
- * The frames of a snapshot, the header first, which is one of this version.
+ * Reads the frames of a snapshot. The first must be a header that this version supports.
  * @throws SnapshotUnreadable, and what `chunks` throws
  */
 export async function* readFrames(
@@ -81,7 +82,7 @@ export async function* readFrames(
   }
 }
 
-/** What a snapshot says of Redis: tasks and keys, up to an end that confirms their counts. */
+/** Yields the tasks and keys of a snapshot, and checks their counts against the end frame. */
 export async function* redisContent(
   frames: AsyncIterable<SnapshotContent>,
 ): AsyncGenerator<
@@ -118,8 +119,8 @@ export async function* redisContent(
 }
 
 /**
- * The same, but nothing for a recovered snapshot: its tasks are older than its index, and the entries that
- * follow them may have finished any of them.
+ * Like `redisContent`, but yields nothing for a recovered snapshot. Its tasks are older than its index, and the
+ * entries that follow them may have finished any of them.
  */
 export async function* currentContent(
   frames: AsyncGenerator<SnapshotContent, void, void>,
@@ -166,7 +167,7 @@ function decodeFrame(body: Buffer): SnapshotFrame {
   }
 }
 
-/** Puts chunks of any size together to what stands behind each length. */
+/** Reassembles length-prefixed frame bodies from chunks of any size. */
 async function* bodies(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer, void, void> {
   let parts: Uint8Array[] = [];
   let gathered = 0;
@@ -191,17 +192,16 @@ async function* bodies(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer
   if (gathered > 0) throw new SnapshotUnreadable("it ends within a frame");
 }
 
-// The replicated tables of a snapshot, read as a whole before any of them changes: one that is refused leaves
-// the state as it was.
+// All tables are decoded before any is replaced, so that a rejected snapshot leaves the state unchanged.
 
 export interface SnapshotTables {
   readonly header: SnapshotHeader;
-  /** Puts the content in the place of everything that the tables hold. */
+  /** Replaces the contents of all tables. */
   readonly restore: () => void;
 }
 
 /**
- * Reads up to the tasks, which are for Redis.
+ * Reads the tables and stops at the tasks, which are for Redis.
  * @throws SnapshotUnreadable, VersionTooNew, and what `content` throws
  */
 export async function readTables(

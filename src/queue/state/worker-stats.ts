@@ -1,8 +1,9 @@
-// How many attempts each worker has ended, counted from the log: the same on every node, whoever leads.
+// Counts the attempts that each worker has finished. The counts come from the log, so they are the same on
+// every node.
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
 
-/** External workers that are remembered: each process of theirs has an id of its own. */
+/** Limits the external workers that are tracked, because each process has its own ID. */
 const MAX_EXTERNAL = 1_000;
 
 export interface WorkerStats {
@@ -12,27 +13,25 @@ export interface WorkerStats {
 
 export class WorkerStatistics {
   readonly #byNode = new Map<string, WorkerStats>();
-  /** Of the external ones, in the order of their first ended attempt. */
+  /** IDs of external workers, in the order of their first finished attempt. */
   readonly #external = new Set<string>();
 
-  /** Attempts that the node has ended. */
   of(nodeId: string): Readonly<WorkerStats> {
     return this.#byNode.get(nodeId) ?? { completed: 0, failed: 0 };
   }
 
-  /** All there is, for a snapshot. */
   all(): Iterable<readonly [nodeId: string, stats: Readonly<WorkerStats>]> {
     return this.#byNode;
   }
 
-  /** Puts the content of a snapshot in the place of everything. */
+  /** Replaces the counts with the contents of a snapshot. */
   restore(all: Iterable<readonly [nodeId: string, stats: Readonly<WorkerStats>]>): void {
     this.#byNode.clear();
     this.#external.clear();
     for (const [nodeId, stats] of all) this.#add(nodeId, { ...stats });
   }
 
-  /** Counts the attempts that an entry has ended. */
+  /** Counts the attempts that an entry finished. */
   count(changes: readonly QueueChange[]): void {
     for (const change of changes) {
       if (change.kind !== "finished") continue;

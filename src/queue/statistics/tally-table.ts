@@ -1,32 +1,31 @@
-// Counts what the log did to tasks, by queue and type. Both are names that clients choose: past a bound
-// they are `other`. A task costs a look-up and a few additions; whoever wants to know collects them.
+// Counts task transitions by queue and type. Clients choose both names, so names beyond a limit are counted as
+// `other`. Counting a task costs one lookup and a few additions, and readers collect the totals.
 import { AttemptOutcome } from "../../gen/mesh/v1/task.js";
 import { type QueueChange, startedBy } from "../../contract/worker-protocol.js";
 import { TaskTally } from "./task-tally.js";
 
-/** Stands for all names past a bound. */
+/** The label for all names beyond a limit. */
 export const OTHER = "other";
-/** Queues that are told apart. */
+/** Maximum number of queues that are counted separately. */
 export const MAX_QUEUES = 50;
-/** Types that are told apart, over all queues; a queue's further types are `other`. */
+/** Maximum number of queue and type pairs. Further types are counted as `other`. */
 const MAX_ROWS = 200;
-/** A queue that had nothing to count for so long gives way to another. */
+/** A row that has been idle for this long can be evicted. */
 const IDLE_MS = 3_600_000;
-/** How often such queues are looked for. */
+/** Minimum interval between scans for idle rows. */
 const SWEEP_MS = 10_000;
 
-/** What a task is counted under. */
 export interface TaskLabels {
   readonly queue: string;
   readonly type: string;
 }
 
 interface Row extends TaskLabels {
-  /** Since it was collected last. */
+  /** Counts since the last collection. */
   readonly recent: TaskTally;
-  /** All that was collected of terms that this node led. */
+  /** Collected totals for the terms in which this node led. */
   readonly led: TaskTally;
-  /** Log time of the newest that was counted. */
+  /** Log time of the latest count. */
   atMs: number;
 }
 
@@ -37,20 +36,20 @@ export class TallyTable {
   #atMs = 0;
   #nextSweepMs = 0;
 
-  /** @param labelsOf of a task that does not run; undefined where it is not known any more */
+  /** @param labelsOf returns the labels of a task that is not running, if they are still known */
   constructor(labelsOf: (taskId: string) => TaskLabels | undefined) {
     this.#labelsOf = labelsOf;
   }
 
-  /** @param atMs stamp of the entry that made the changes */
+  /** @param atMs log time of the entry that made the changes */
   count(changes: readonly QueueChange[], atMs: number): void {
     this.#atMs = atMs;
     for (const change of changes) this.#count(change);
   }
 
   /**
-   * Hands over what was counted since the last time, and begins anew.
-   * @param isOwn it is of a term that this node led, and belongs to its totals
+   * Passes the counts since the last collection to `take`, and resets them.
+   * @param isOwn whether they are from a term in which this node led, and so add to its totals
    */
   collect(isOwn: boolean, take: (labels: TaskLabels, tally: TaskTally) => void): void {
     for (const row of this.#all()) {
@@ -61,7 +60,7 @@ export class TallyTable {
     }
   }
 
-  /** What belongs to this node's totals; all 0 where it never led. */
+  /** This node's totals. All are 0 if it has never led. */
   *led(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
     for (const { queue, type, led } of this.#all()) yield { queue, type, tally: led };
   }
@@ -117,7 +116,7 @@ export class TallyTable {
     return row.recent;
   }
 
-  /** The row of a queue or type that is new, or past the bound. */
+  /** The row for a queue or type that is new or beyond the limit. */
   #rowOf(labels: TaskLabels): Row {
     if (this.#rows.size >= MAX_QUEUES || this.#size >= MAX_ROWS) this.#forgetIdle();
     const isKnown = this.#rows.has(labels.queue) || this.#rows.size < MAX_QUEUES;
@@ -134,7 +133,7 @@ export class TallyTable {
   }
 
   #forgetIdle(): void {
-    // Once for many tasks: while there is no room, each of an unknown queue comes here.
+    // Throttled, because every task of an unknown queue gets here while the table is full.
     if (this.#atMs < this.#nextSweepMs) return;
     this.#nextSweepMs = this.#atMs + SWEEP_MS;
     for (const [queue, ofQueue] of this.#rows) {

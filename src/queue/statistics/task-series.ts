@@ -1,26 +1,26 @@
-// The last hour of one queue, one type or all tasks: a value for each step, in a ring. Its size is fixed,
-// 20 KB, whatever happened.
+// The last hour of statistics for one queue, one type or all tasks, as a ring buffer with one value per step.
+// It has a fixed size of 20 KB.
 import type { TaskSeries } from "../../gen/mesh/v1/statistics.js";
 import type { TaskTally } from "./task-tally.js";
 
-/** Steps that are kept: an hour, and the one that is not over yet. */
+/** One hour of steps, plus the one in progress. */
 export const STEPS = 361;
 export const STEP_MS = 10_000;
 /** The same number of these steps covers 6 minutes. */
 export const FINE_STEP_MS = 1_000;
 
-/** How many tasks there are of each kind, at one moment; undefined where that is not known. */
+/** Task counts at one moment. Unknown values are undefined. */
 export interface TaskDepth {
   readonly pending?: number;
   readonly running?: number;
   readonly scheduled?: number;
   readonly dead?: number;
   readonly oldestWaitingMs?: number;
-  /** Types of the tasks that are next in turn, each once. */
+  /** The distinct types of the tasks that are next in line. */
   readonly headTypes?: readonly string[];
 }
 
-/** One number for each step; NaN where nothing is known. */
+/** One number per step, NaN if unknown. */
 class Column {
   readonly #values = new Float32Array(STEPS).fill(NaN);
 
@@ -28,7 +28,7 @@ class Column {
     this.#values[step % STEPS] = value;
   }
 
-  /** @param to not included */
+  /** @param to exclusive */
   read(from: number, to: number): number[] {
     return Array.from({ length: to - from }, (_, at) => this.#values[(from + at) % STEPS] ?? NaN);
   }
@@ -62,7 +62,7 @@ export class Series {
   readonly #waitingMs = new QuantileColumns();
   readonly #runningMs = new QuantileColumns();
 
-  /** Writes down what was counted over a step; undefined: it is not known. */
+  /** Records the counts of a step. An undefined tally means that they are unknown. */
   close(step: number, tally: TaskTally | undefined): void {
     const { submitted, completed, failed } = this.#counts;
     submitted.set(step, tally?.counts.submitted ?? NaN);
@@ -72,7 +72,7 @@ export class Series {
     this.#runningMs.set(step, (q) => tally?.running.quantileMs(q) ?? NaN);
   }
 
-  /** Writes down how many there are in this step. */
+  /** Records the depths for a step. */
   sample(step: number, depth: TaskDepth): void {
     const { pending, running, scheduled, dead, oldestWaitingMs } = this.#depths;
     pending.set(step, depth.pending ?? NaN);
@@ -82,7 +82,7 @@ export class Series {
     oldestWaitingMs.set(step, depth.oldestWaitingMs ?? NaN);
   }
 
-  /** The steps from `from` up to `to`, which is not included. */
+  /** The steps from `from` up to, but excluding, `to`. */
   read(name: string, from: number, to: number): TaskSeries {
     const { pending, running, scheduled, dead, oldestWaitingMs } = this.#depths;
     const { submitted, completed, failed } = this.#counts;

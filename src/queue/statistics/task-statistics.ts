@@ -1,6 +1,6 @@
-// How tasks fared over the last hour, by queue and type. Every node follows the log, so every node keeps
-// it, at no cost to speak of: it is there whoever leads, and a node that is started again reads it from
-// its log as far as that goes back. It goes by log time, and is the same on all nodes.
+// Task statistics for the last hour, by queue and type. Every node derives them cheaply from the log, in log
+// time, so they are the same on all nodes and survive a leader change. A restarted node rebuilds them from as
+// much of the log as it has.
 import type {
   GetStatisticsRequest,
   GetStatisticsResponse,
@@ -11,22 +11,22 @@ import { MAX_QUEUES, OTHER, type TaskLabels, TallyTable } from "./tally-table.js
 import { FINE_STEP_MS, Series, STEP_MS, STEPS, type TaskDepth } from "./task-series.js";
 import { TaskTally } from "./task-tally.js";
 
-/** Types that have a series of their own. */
+/** Maximum number of types with their own series. */
 const MAX_TYPES = 50;
 
-/** How many tasks there are, at one moment. */
+/** Task counts at one moment. */
 export interface TaskDepths {
   readonly all: TaskDepth;
   readonly queues: ReadonlyMap<string, TaskDepth>;
-  /** Running tasks; who waits is not counted by type. */
+  /** Waiting tasks are not counted by type. */
   readonly runningByType: ReadonlyMap<string, number>;
 }
 
 interface Kept {
   readonly series: Series;
-  /** Of the step that is not over yet. */
+  /** Counts of the step in progress. */
   readonly open: TaskTally;
-  /** The last one with anything to tell. */
+  /** The last step with any activity. */
   lastStep: number;
 }
 
@@ -37,18 +37,18 @@ export class TaskStatistics {
   readonly #coarse = new History(STEP_MS, () => this.#collect());
   readonly #fine = new History(FINE_STEP_MS, () => this.#collect());
   readonly #histories = [this.#coarse, this.#fine];
-  /** Whether what the table has counted since it was collected is of this node's terms. */
+  /** Whether the table's uncollected counts are from terms in which this node led. */
   #isOwn = false;
 
-  /** @param labelsOf of a task that does not run; undefined where it is not known any more */
+  /** @param labelsOf returns the labels of a task that is not running, if they are still known */
   constructor(labelsOf: (taskId: string) => TaskLabels | undefined) {
     this.#table = new TallyTable(labelsOf);
   }
 
   /**
-   * An entry was applied.
-   * @param atMs log time of the newest entry by now
-   * @param isOwn this node proposed it as leader, and no other has it in its totals
+   * Counts the changes of an applied entry.
+   * @param atMs log time of the newest entry
+   * @param isOwn whether this node proposed it as leader, so that no other node includes it in its totals
    */
   applied(changes: readonly QueueChange[], atMs: number, isOwn = false): void {
     if (atMs > 0) for (const history of this.#histories) history.advanceTo(atMs);
@@ -74,10 +74,7 @@ export class TaskStatistics {
     return this.#coarse.hasQueue(name);
   }
 
-  /**
-   * What became of tasks by entries of the terms that this node led: summed over all nodes each task is in
-   * it once.
-   */
+  /** Totals for the terms in which this node led. Summed over all nodes, they count each task once. */
   led(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
     this.#collect();
     return this.#table.led();
@@ -113,9 +110,9 @@ class History {
   readonly #all: Kept = { series: new Series(), open: new TaskTally(), lastStep: 0 };
   readonly #queues = new Map<string, Kept>();
   readonly #types = new Map<string, Kept>();
-  /** The step that is not over yet, counted from the epoch; undefined until an entry was applied. */
+  /** The step in progress, counted from the epoch. Undefined until an entry is applied. */
   #step: number | undefined;
-  /** From this step on nothing was missed. */
+  /** The data has no gaps from this step on. */
   #wholeFrom = 0;
   readonly #stepMs: number;
   /** Brings the open step up to date, through `add`. */
@@ -244,7 +241,7 @@ class History {
     let kept = all.get(own);
     if (kept === undefined) {
       kept = { series: new Series(), open: new TaskTally(), lastStep: step };
-      // It had nothing until now.
+      // It had no activity until now.
       for (const quiet of lastSteps(this.#wholeFrom, step)) kept.series.close(quiet, NOTHING);
       all.set(own, kept);
     }
@@ -259,7 +256,7 @@ class History {
   }
 }
 
-/** Steps from `from` up to `to`, which is not included: those that are still kept then. */
+/** The steps from `from` up to, but excluding, `to`, limited to those that the ring buffer holds. */
 function* lastSteps(from: number, to: number): Iterable<number> {
   for (let step = Math.max(from, to - STEPS); step < to; step += 1) yield step;
 }

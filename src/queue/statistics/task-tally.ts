@@ -1,6 +1,6 @@
-// What became of the tasks of one queue and type: counts, and how long they waited and ran.
+// Outcome counts, wait times and run times for the tasks of one queue and type.
 
-/** What is counted of tasks and their attempts. */
+/** The counted events of tasks and attempts. */
 export const OUTCOMES = [
   "submitted",
   "started",
@@ -15,9 +15,9 @@ export type Outcome = (typeof OUTCOMES)[number];
 
 export class TaskTally {
   readonly counts: Record<Outcome, number> = noCounts();
-  /** From when a task could run until it was given to a node. */
+  /** Time from when a task could run until it was assigned. */
   readonly waiting = new Durations();
-  /** Of attempts that have ended. */
+  /** Duration of finished attempts. */
   readonly running = new Durations();
 
   get isEmpty(): boolean {
@@ -44,16 +44,16 @@ function noCounts(): Record<Outcome, number> {
   };
 }
 
-// How long things took, counted on a logarithmic scale: every eighth of a doubling has a counter, so
-// that a quantile is told within 5 % whatever the range, and powers of two are exact bounds.
+// A logarithmic histogram of durations, with eight buckets per doubling. Quantiles are accurate to 5% at any
+// scale, and powers of two are exact bucket bounds.
 
 const PER_DOUBLING = 8;
-/** Up to 2^31 ms, 25 days; what takes longer counts as that. */
+/** Up to 2^31 ms (25 days). Longer durations are clamped. */
 const DOUBLINGS = 31;
 const COUNTERS = PER_DOUBLING * DOUBLINGS + 1;
 
 export class Durations {
-  /** The one at `i` counts what took longer than 2^((i − 1) / 8) ms, and at most 2^(i / 8). */
+  /** Bucket `i` counts durations above 2^((i − 1) / 8) ms and up to 2^(i / 8) ms. */
   readonly #counts = new Float64Array(COUNTERS);
   #count = 0;
   #sumMs = 0;
@@ -66,7 +66,7 @@ export class Durations {
     return this.#sumMs;
   }
 
-  /** @param ms less than 0 counts as 0 */
+  /** @param ms a negative value counts as 0 */
   add(ms: number): void {
     const at = ms <= 1 ? 0 : Math.min(Math.ceil(Math.log2(ms) * PER_DOUBLING), COUNTERS - 1);
     this.#counts[at] = (this.#counts[at] ?? 0) + 1;
@@ -91,14 +91,14 @@ export class Durations {
   }
 
   /**
-   * What the share `q` of all did not exceed, whole milliseconds; NaN where there are none.
+   * The `q` quantile in whole milliseconds, or NaN if the histogram is empty.
    * @param q in (0, 1]
    */
   quantileMs(q: number): number {
     if (this.#count === 0) return NaN;
     let left = Math.ceil(this.#count * q);
     const at = this.#counts.findIndex((count) => (left -= count) <= 0);
-    // In the middle of what the counter covers.
+    // The midpoint of the bucket.
     return Math.round(2 ** ((at - 0.5) / PER_DOUBLING));
   }
 

@@ -1,5 +1,5 @@
-// From what a worker reports to the command that ends the attempt: completed, tried again later,
-// dead, or handed back.
+// Converts a worker's report into the command that ends the attempt: completed, retried later, dead or handed
+// back.
 import type { Finish, Release } from "../../gen/mesh/v1/command.js";
 import {
   AttemptOutcome,
@@ -36,21 +36,20 @@ const LOST_IN_SHUTDOWN = "the worker was killed or lost while it was shutting do
 const UPGRADE_WAIT_MS = 1_000;
 
 /**
- * How the node was lost, as far as the leader can tell. "gone": its process ended, or may have. "lapsed":
- * its connection stands, so that its process lives, and it did not renew its lease: it is short of
- * processor time, or stopped, or a handler blocks it.
+ * How the node was lost, as far as the leader can tell. "gone": its process exited, or may have. "lapsed": it
+ * is still connected but did not renew its lease, because it is short of CPU time, stopped or blocked by a
+ * handler.
  */
 export type Loss = "gone" | "lapsed";
 
-/** When a task goes on that lost its node, and when it is dead. */
+/** When a task that lost its node runs again, and when it becomes dead. */
 export interface LossRules {
-  /** Dead once this many nodes have gone: it may be what ends them. */
+  /** The task is dead after this many losses, because it may be what crashes the nodes. */
   readonly maxLosses: number;
-  /** Dead after this many lapses, so that a task that blocks its nodes ends one day, too. */
+  /** The task is dead after this many lapses, so that one that blocks its nodes eventually stops. */
   readonly maxLapses: number;
-  /** Wait after the second loss of either kind; it doubles with each further one. Milliseconds. */
+  /** Delay after the second loss of either kind. It doubles with each further loss. */
   readonly delayMs: number;
-  /** Bound of that wait, milliseconds. */
   readonly maxDelayMs: number;
 }
 
@@ -67,7 +66,7 @@ export type Ending =
   | { readonly kind: "finish"; readonly finish: Finish }
   | { readonly kind: "release"; readonly release: Release };
 
-/** How a running attempt ends by its worker's report. */
+/** Decides how a running attempt ends, given its worker's report. */
 export function endingOf(running: RunningTask, report: TaskReport, rules: EndingRules): Ending {
   const { outcome } = report;
   if (outcome === undefined) {
@@ -83,7 +82,7 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
         return ending;
       }
       if (outcome.value === RESTARTED) return endingOfWorkerLoss(running, "gone", rules, RESTARTED);
-      // What ran may be what held the node up: it must not go round the nodes for ever.
+      // The task may have caused the stall, so it must not circulate among the nodes forever.
       if (outcome.value === STALLED) return endingOfWorkerLoss(running, "lapsed", rules, STALLED);
       return release(running, AttemptOutcome.HANDED_BACK, outcome.value, 0);
     case "suspended":
@@ -158,9 +157,9 @@ export function endingOfShutdown(running: RunningTask): Ending {
 }
 
 /**
- * The node was lost: another one gets the task, unless the task may be what kills them.
+ * The node was lost. The task is reassigned, unless it may be what crashes the nodes.
  *
- * @param cause what says that it was
+ * @param cause how the loss was detected
  */
 export function endingOfLoss(
   running: RunningTask,
@@ -193,14 +192,14 @@ export function endingOfLoss(
   };
 }
 
-/** The node lives and has given up the attempt: another one gets the task, at once. */
+/** The node is alive and has given up the attempt, so the task is reassigned immediately. */
 export function endingOfRevocation(running: RunningTask): Extract<Ending, { kind: "release" }> {
   return release(running, AttemptOutcome.HANDED_BACK, LEASE_REVOKED, 0);
 }
 
 /**
- * The attempt took as long as its worker says; when that was is the worker's word as far as log time
- * bears it out, as retention goes by it, and the worker's clock may be wrong.
+ * Clamps the worker's reported duration and finish time to log time, because retention depends on the finish
+ * time and the worker's clock may be wrong.
  */
 function finish(
   { assignedAtMs }: RunningTask,
@@ -237,17 +236,17 @@ function release(
   return { kind: "release", release: { taskId, fence: running.fence, reason, cause, runAtMs } };
 }
 
-// When an attempt that failed, or whose node was lost, is followed by another. What is random is
-// drawn here, before the command is proposed, so that applying it is deterministic.
+// Delays after a failed or lost attempt. Random values are drawn before the command is proposed, so that
+// applying it is deterministic.
 
-/** Past this exponent every doubling exceeds the largest bound that a task can ask for. */
+/** Beyond this exponent, the delay exceeds the largest maximum that a task can set. */
 const MAX_DOUBLINGS = 40;
 
 /**
- * Wait before the attempt after `attempt`, in milliseconds. Exponential: delay × 2^(attempt − 1); fixed:
- * delay. Up to the share `jitter` of it is added at random, so that tasks that failed together do not
- * come back together. Never longer than maxMs: where that bounds it the wait is drawn from below the
- * bound, from as wide a span, though never shorter than the delay that was asked for.
+ * The delay before the attempt after `attempt`. Exponential backoff is delay × 2^(attempt − 1), and fixed
+ * backoff is delay. A random share of up to `jitter` is added, so that tasks that failed together do not retry
+ * together. The result never exceeds maxMs: at the cap, the jitter range moves below it, but not below the
+ * requested delay.
  *
  * @param random in [0, 1)
  */
@@ -260,12 +259,11 @@ export function retryDelayMs(backoff: Backoff, attempt: number, random: () => nu
 }
 
 /**
- * Wait before a task goes on that lost its node, in milliseconds. None after the first loss:
- * takeover is quick. From the second one on delayMs × 2^(losses − 2), at most maxDelayMs, so that a
- * mesh that is short of something can recover. Nothing random: the tasks of a lost node come back
- * together either way.
+ * The delay before a task that lost its node runs again. There is none after the first loss, for fast failover.
+ * From the second loss on it is delayMs × 2^(losses − 2), up to maxDelayMs, so that an overloaded mesh can
+ * recover. It has no jitter, because the tasks of a lost node return together anyway.
  *
- * @param losses from 1 on, this one included
+ * @param losses the number of losses, including this one
  */
 function lossDelayMs(
   losses: number,
@@ -275,9 +273,9 @@ function lossDelayMs(
   return Math.min(delayMs * 2 ** Math.min(losses - 2, MAX_DOUBLINGS), maxDelayMs);
 }
 
-// Which states are the end of a task.
+// Terminal task states.
 
-/** Whether a task in this state has reached its end. */
+/** Whether the status is terminal. */
 export function isEnd(status: TaskStatus): boolean {
   return (
     status === TaskStatus.COMPLETED || status === TaskStatus.DEAD || status === TaskStatus.CANCELLED

@@ -1,15 +1,15 @@
-// A task that waits for a slot, as the leader knows it: everything but its payload.
+// A task that is waiting for a slot, as the leader holds it: everything except its payload.
 import { AttemptOutcome, type Backoff, type TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 
-/** A pending task as Redis tells of it. */
+/** A pending task as read from Redis. */
 export interface StoredPendingTask {
   readonly id: string;
   readonly type: string;
   readonly queue: string;
   readonly priority: number;
-  /** Place in the order of submission; smaller is older. */
+  /** Position in submission order. Smaller is older. */
   readonly sequence: number;
   /** Attempts that count so far. */
   readonly attempts: number;
@@ -18,9 +18,9 @@ export interface StoredPendingTask {
   readonly timeoutMs: number;
   readonly requires: readonly string[];
   readonly concurrencyKey?: string | undefined;
-  /** How often a node was lost under it in a way that it may have caused. */
+  /** Number of node losses that the task may have caused. */
   readonly losses: number;
-  /** How often its node lived on and had let its lease run out. */
+  /** Number of times that its lease expired while the node stayed alive. */
   readonly lapses: number;
   /** It was assigned before, so it may have steps. */
   readonly resumed?: true | undefined;
@@ -31,14 +31,14 @@ export interface StoredPendingTask {
   readonly deadlineAtMs: number;
 }
 
-/** A pending task with which the leader works: its backoff is known to be there. */
+/** A pending task whose backoff is known to be set. */
 export interface PendingTask extends StoredPendingTask {
   readonly backoff: Backoff;
 }
 
 /**
- * A task that was just submitted, as it waits.
- * @throws Error where it has no backoff: it was never resolved
+ * Converts a newly submitted task.
+ * @throws Error if it has no backoff, which means that its defaults were never resolved
  */
 export function pendingFromDefinition(task: TaskDefinition, sequence: number): PendingTask {
   return {
@@ -62,12 +62,12 @@ export function pendingFromDefinition(task: TaskDefinition, sequence: number): P
   };
 }
 
-/** A task that waited in Redis. @throws Error where it has no backoff: it was never resolved */
+/** Converts a task read from Redis. @throws Error if it has no backoff */
 export function pendingFromRedis(task: StoredPendingTask): PendingTask {
   return { ...task, backoff: requireBackoff(task.id, task.backoff) };
 }
 
-/** A released task takes its old place; the attempt that was taken away does not count. */
+/** A released task returns to its original position, and the released attempt does not count. */
 export function pendingFromRelease(
   { assignment }: RunningTask,
   reason: AttemptOutcome,
@@ -93,7 +93,6 @@ export function pendingFromRelease(
   };
 }
 
-/** Whether the deadline of a task has passed. */
 export function isOverdue(
   { deadlineAtMs }: { readonly deadlineAtMs: number },
   nowMs: number,

@@ -13,7 +13,7 @@ local refused = position.open(ARGV[5])
 if refused then return refused end
 local applied, term = position.index, nil
 
--- Last entry of which all is there, whatever a script that died, or a restore, has done since.
+-- The last fully applied entry, regardless of any failed script or restore since.
 local whole = tonumber(applied == NOT_WHOLE and position.last or applied) or 0
 if redis.call("EXISTS", RESTORING) == 1 then
   local held = redis.pcall("HMGET", RESTORING, "term", "keep")
@@ -26,7 +26,7 @@ end
 -- A Redis that is behind the snapshot may have completed tasks that were deleted since.
 if ARGV[6] == "1" and whole < tonumber(ARGV[3]) then whole = 0 end
 
--- The mark first, so that nothing below is believed before its end.
+-- Write the marker first, so that the state is not trusted until the restore finishes.
 if not term then redis.call("UNLINK", RESTORING) end
 redis.call("HSET", RESTORING, "token", ARGV[1], "term", ARGV[2], "index", ARGV[3], "step", 0,
   "keep", math.min(whole, tonumber(ARGV[3])), "pass", "remove", "cursor", "0")

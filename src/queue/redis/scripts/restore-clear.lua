@@ -9,8 +9,7 @@
 --- @include "removal.lua"
 --- @include "restoring.lua"
 
--- Which keys a snapshot takes the place of, by their names, and which tasks stay beside it.
--- What a name has before the first colon, or the whole of it.
+-- The keys that a snapshot replaces, by their name up to the first colon, or by their whole name.
 local OF_ONE_TASK = {
   ["task:"] = true, ["data:"] = true, ["result:"] = true, ["progress:"] = true, ["log:"] = true, ["steps:"] = true,
   ["adopted:"] = true,
@@ -25,7 +24,7 @@ local SETS = {
 }
 for _, key in pairs(STATUS_INDEX) do SETS[#SETS + 1] = key end
 
--- A completed task that no entry behind `keep` has touched, with its result.
+-- Whether the task is completed, has its result, and is unchanged since entry `keep`.
 local function stays(id, keep)
   local value = redis.pcall("GET", STATE .. id)
   local is_state, state = pcall(unpack_state, value)
@@ -33,7 +32,7 @@ local function stays(id, keep)
     and (state[RESULT] ~= ELSEWHERE or redis.call("EXISTS", RESULT_OF .. id) == 1)
 end
 
--- They grow with the log and hold nothing wrong, unless they are somebody else's.
+-- For keys that only grow with the log. They remain valid unless they have the wrong type.
 local function drop_unless(kind, key)
   if redis.call("TYPE", key).ok ~= kind then redis.call("UNLINK", key) end
 end
@@ -54,7 +53,7 @@ local function remove(families, ids)
   end
 end
 
--- As if they were new: that puts them into every set that follows from a state.
+-- Flushes the tasks as if they were new, which adds them to every derived set.
 local function list(families, ids)
   local found = {}
   for i, family in ipairs(families) do

@@ -7,7 +7,7 @@
 local interrupted = take_step()
 if interrupted then return interrupted end
 local function restore_task(id, data, state)
-  -- With its place, and its queue, which may be others now.
+  -- Remove the old copy, whose sequence and queue may differ.
   if tasks[id] then remove_tasks({ id }, true) end
   if #state[RESULT] > 1 and string.sub(state[RESULT], 1, 1) == ELSEWHERE then
     redis.call("SET", RESULT_OF .. id, string.sub(state[RESULT], 2))
@@ -37,7 +37,7 @@ for i = 3, #ARGV, 4 do
   local id, data, state = ARGV[i], ARGV[i + 2], unpack_state(ARGV[i + 1])
   local known = tasks[id]
   if known and known[STATUS] == COMPLETED and state[STATUS] == COMPLETED and known[SEQUENCE] == state[SEQUENCE] then
-    known[OPTIONS] = state[OPTIONS] -- it is here, with its result
+    known[OPTIONS] = state[OPTIONS] -- Redis already has the task and its result
     touch({ state[CHANGED] }, id)
     if is_awaited(state) then redis.call("ZADD", SETTLING, 1, id) end
   else

@@ -31,7 +31,7 @@ export type RelatedTasks = ReadonlyMap<string, RelatedTask>;
 interface Constraint {
   readonly first: RelatedTask;
   readonly second: RelatedTask;
-  /** It gives way if it forms a cycle with other constraints. */
+  /** Dropped if it forms a cycle with other constraints. */
   readonly isOptional?: boolean;
 }
 
@@ -40,7 +40,7 @@ export function cancelOrder(tasks: RelatedTasks, withDescendants: boolean): stri
   const constraints: Constraint[] = [];
   for (const task of tasks.values()) {
     for (const parent of parentsOf(tasks, task)) {
-      // A finished parent passes the news on to ancestors that wait for descendants.
+      // A finished parent propagates the change to ancestors that wait for descendants.
       const isWaiting = parent.awaitsChildren || parent.isFinished;
       constraints.push({ first: parent, second: task, isOptional: !isWaiting });
     }

@@ -31,7 +31,7 @@ export interface BulkQuery {
 
 interface Plan {
   readonly ids: readonly string[];
-  /** What remains after it; undefined for nothing. */
+  /** The range left after this plan, if any. */
   readonly rest: SequenceRange | undefined;
 }
 

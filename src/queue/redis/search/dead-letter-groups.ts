@@ -1,4 +1,4 @@
-// Dead tasks by what they died of.
+// Groups dead tasks by error.
 import { commonCauses, commonMessage } from "../../../contract/error-groups.js";
 import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { openedError } from "../../../security/encryption/opened.js";
@@ -8,7 +8,7 @@ import { cursorOf, decodeCursor } from "./task-list.js";
 import { StateHead } from "../records/state-head.js";
 import type { TaskSearch } from "./task-search.js";
 
-/** Groups of one answer: whoever wants more goes on where it ended. */
+/** Maximum groups per response. The caller continues with the cursor. */
 const MAX_GROUPS = 1_000;
 
 export interface DeadLetterGroup {
@@ -25,18 +25,18 @@ export interface DeadLetterGroup {
 }
 
 export interface GroupQuery extends TaskFilter {
-  /** `nextCursor` of the answer before, of the same query. */
+  /** `nextCursor` of the previous response to the same query. */
   readonly cursor?: string | undefined;
-  /** No further tasks are looked through after so long. */
+  /** Time limit for the scan. */
   readonly waitLimitMs: number;
 }
 
 export interface GroupPage {
-  /** The largest first. */
+  /** Largest first. */
   readonly groups: readonly DeadLetterGroup[];
   /** Undefined once all dead tasks are in a group. */
   readonly nextCursor: string | undefined;
-  /** Tasks that were looked through. */
+  /** Number of tasks scanned. */
   readonly searched: number;
 }
 

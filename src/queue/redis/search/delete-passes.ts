@@ -1,5 +1,5 @@
-// Repeats a bulk deletion while that helps. A task that a relative still needs is skipped, but the same pass
-// may go on to delete the relative. The state of the pass follows the page's cursor.
+// Repeats a bulk deletion while it makes progress. A task that a relative still needs is skipped, but the same
+// pass may later delete the relative. The state of the pass is appended to the page's cursor.
 
 export interface DeletePass {
   /** The cursor within the pass; empty at its start. */

@@ -1,13 +1,13 @@
-// Walks the sets that hold tasks by sequence, newest or oldest first; several of them as if they were one.
+// Scans one or more sets of tasks by sequence, newest or oldest first, merging them into one.
 import type { Redis } from "ioredis";
 import { runPipeline } from "../pipeline.js";
 
-/** What one of several sets gives of the tasks that are asked for, in shares: some have more than others. */
+/** Each set is read for this many times its even share of the tasks, because the sets differ in size. */
 const SHARES = 4;
 
 export type Order = "newest" | "oldest";
 
-/** The sequences between two, neither of them included. */
+/** The sequences between two exclusive bounds. */
 export interface SequenceRange {
   readonly above: number;
   readonly below: number;
@@ -21,25 +21,25 @@ export interface IndexedTask {
 }
 
 export interface IndexStep {
-  /** In the order asked for. */
+  /** In the requested order. */
   readonly tasks: readonly IndexedTask[];
-  /** True when there is nothing behind the last of them. */
+  /** Whether no tasks follow the last one. */
   readonly exhausted: boolean;
 }
 
-/** Whether a task comes after another one in the order asked for. */
+/** Whether a task comes after another in the given order. */
 export function isBehind(sequence: number, other: number, order: Order): boolean {
   return order === "newest" ? sequence < other : sequence > other;
 }
 
-/** What is left of a range behind a sequence. */
+/** The rest of a range after a sequence. */
 export function behind(range: SequenceRange, sequence: number, order: Order): SequenceRange {
   return order === "newest"
     ? { above: range.above, below: Math.min(range.below, sequence) }
     : { above: Math.max(range.above, sequence), below: range.below };
 }
 
-/** The first tasks of a range in `keys`, up to `count`; at least one where there are any. */
+/** Up to `count` tasks from the start of a range in `keys`. Returns at least one if any exist. */
 export async function firstOf(
   redis: Redis,
   keys: readonly string[],
@@ -47,7 +47,7 @@ export async function firstOf(
   order: Order,
   count: number,
 ): Promise<IndexStep> {
-  // Of several sets each gives more than its share; one more tells whether there are more.
+  // Read more than an even share from each set, plus one to detect whether more remain.
   const perKey = Math.min(count, Math.ceil((SHARES * count) / keys.length)) + 1;
   const min = `(${range.above}`;
   const max = range.below === Infinity ? "+inf" : `(${range.below}`;
@@ -61,7 +61,7 @@ export async function firstOf(
     }
   });
   const found: IndexedTask[] = [];
-  /** Behind it a set may have tasks that it has not told. */
+  /** Past this sequence, a set may have tasks that it did not return. */
   let known: number | undefined;
   for (const reply of replies as string[][]) {
     for (let i = 0; i + 1 < reply.length; i += 2) {

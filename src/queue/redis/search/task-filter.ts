@@ -1,5 +1,5 @@
-// Which tasks are asked for, and whether one is among them, told from its state as Redis has it: of a
-// million that are looked through, few are worth decoding.
+// Matches tasks against a filter using their stored state. A scan may cover a million tasks, so it decodes as
+// little as possible.
 import { createHash } from "node:crypto";
 import { messagePattern } from "../../../contract/error-groups.js";
 import { TaskError, type TaskStatus } from "../../../gen/mesh/v1/task.js";
@@ -9,7 +9,7 @@ import type { Seals } from "../../../security/encryption/seals.js";
 import { StateHead } from "../records/state-head.js";
 import { payloadText } from "../../../wire/payload.js";
 
-/** Tasks that match all of the fields that are set; of a list one of its values, if it has any. */
+/** Selects tasks that match every field that is set. A non-empty list matches any of its values. */
 export interface TaskFilter {
   readonly statuses?: readonly TaskStatus[] | undefined;
   readonly types?: readonly string[] | undefined;
@@ -25,16 +25,16 @@ export interface TaskFilter {
   readonly fromMs?: number | undefined;
   /** Submitted before this time. */
   readonly toMs?: number | undefined;
-  /** A task's id or key; where it is none, text in data, metadata, error or a key. */
+  /** A task ID or key. If none matches, text to find in the data, metadata, error or keys. */
   readonly text?: string | undefined;
-  /** In the name, message or code of the error, or of one that it wraps. */
+  /** Text in the name, message or code of the error or of its causes. */
   readonly error?: string | undefined;
-  /** The dead ones of a group, see error-group.ts. */
+  /** The dead tasks of an error group, see `errorGroupOf`. */
   readonly errorGroup?: string | undefined;
   readonly ids?: readonly string[] | undefined;
 }
 
-/** Every field, which the compiler holds complete. */
+/** Every filter field. The compiler checks that none is missing. */
 const FIELDS = Object.keys({
   statuses: true,
   types: true,
@@ -53,7 +53,7 @@ const FIELDS = Object.keys({
   ids: true,
 } satisfies Record<keyof TaskFilter, true>) as readonly (keyof TaskFilter)[];
 
-/** Whether a filter leaves tasks out by anything else than these fields. */
+/** Whether the filter sets any field other than these. */
 export function narrowsByMore(filter: TaskFilter, fields: ReadonlySet<keyof TaskFilter>): boolean {
   return FIELDS.some((field) => !fields.has(field) && isSet(filter[field]));
 }
@@ -63,7 +63,7 @@ export function namesKey({ uniqueKey, debounceKey, idempotencyKey }: TaskFilter)
   return (uniqueKey ?? debounceKey ?? idempotencyKey) !== undefined;
 }
 
-/** "by-data": where the data, which is in a key of its own, has the text, and only there. */
+/** "by-data": the task matches only if its separately stored data contains the text. */
 export type Match = "yes" | "no" | "by-data";
 
 export class TaskMatcher {
@@ -87,18 +87,18 @@ export class TaskMatcher {
     this.#text = patternOf(filter.text);
   }
 
-  /** @param bytes state of a task as it is stored */
+  /** @param bytes the task's stored state */
   match(bytes: Buffer): Match {
     const head = new StateHead(bytes);
     if (!this.#isAmong(head) || !this.#hasError(head)) return "no";
     const text = this.#text;
     if (text === undefined) return "yes";
-    // Most have it nowhere: only what has it, or is sealed, is worth a look where.
+    // Most tasks do not contain the text. Decode only those whose bytes do, or that are encrypted.
     if (mayHave(bytes, text) && this.#isInTask(text, head)) return "yes";
     return head.hasData ? "no" : "by-data";
   }
 
-  /** Whether data that is in a key of its own has the text. @param bytes state of its task */
+  /** Whether separately stored data contains the text. @param bytes the task's stored state */
   matchData(bytes: Buffer, data: string): boolean {
     const { definition } = new StateHead(bytes);
     const seen = seenDefinition({ ...definition, data }, this.#seals);
@@ -185,18 +185,18 @@ function patternOf(text: string | undefined): TextPattern | undefined {
   return text === undefined || text === "" ? undefined : new TextPattern(text);
 }
 
-// A text that is looked for, in strings and in the bytes that Redis holds, where nothing is decoded for it.
+// Text search in strings and in undecoded bytes from Redis.
 
 const SPECIAL = /[\\^$.*+?()[\]{}|/-]/;
 const LETTER = /[A-Za-z]/;
 
-/** Finds a text; letters from A to Z match in either case, all others as they are. */
+/** Finds a substring. Only the letters A to Z are case-insensitive. */
 class TextPattern {
   readonly #inText: RegExp;
   readonly #inBytes: RegExp;
 
   constructor(text: string) {
-    // Data is JSON text, where a quotation mark or a line break stands escaped.
+    // Data is JSON text, in which quotes and line breaks are escaped.
     const forms = [...new Set([text, JSON.stringify(text).slice(1, -1)])];
     this.#inText = alternativesOf(forms);
     this.#inBytes = alternativesOf(forms.map((form) => Buffer.from(form).toString("latin1")));
@@ -206,7 +206,7 @@ class TextPattern {
     return this.#inText.test(text);
   }
 
-  /** Whether it is somewhere in UTF-8. */
+  /** Whether the UTF-8 bytes contain the text. */
   isInBytes(bytes: Buffer): boolean {
     return this.#inBytes.test(bytes.toString("latin1"));
   }
@@ -221,21 +221,21 @@ function unitOf(character: string): string {
   return SPECIAL.test(character) ? `\\${character}` : character;
 }
 
-// What errors have in common: of a thousand dead tasks one wants to know the three reasons.
+// Groups similar errors, so that many dead tasks can be summarized by cause.
 
 const ID_LENGTH = 16;
 
-/** Id of the group of dead tasks that an error belongs to: the same for the same type and kind of error. */
+/** The ID of an error's group. It is the same for the same task type and kind of error. */
 export function errorGroupOf(type: string, error: TaskError): string {
   const text = commonText(type, error);
   return createHash("sha256").update(text).digest("hex").slice(0, ID_LENGTH);
 }
 
-/** What the errors of a group have in common; another one for each group. */
+/** The text that identifies an error's group. */
 export function commonText(type: string, { name, message, details }: TaskError): string {
   const common = [type, name, messagePattern(message)];
   const { code = "", causes = [] } = details ?? {};
-  // The first code tells a refused "fetch failed" from one whose host was not found.
+  // The first code distinguishes a "fetch failed" for a refused connection from one for an unknown host.
   const firstCode = code || causes.find((cause) => cause.code !== "")?.code;
   return JSON.stringify(firstCode === undefined ? common : [...common, firstCode]);
 }

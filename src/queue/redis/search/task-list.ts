@@ -1,4 +1,4 @@
-// Lists tasks page by page, filtered. A page costs the same with ten tasks as with a million.
+// Lists filtered tasks in pages. The cost of a page does not depend on the total number of tasks.
 import type { Redis } from "ioredis";
 import { bulkBytes } from "../../../contract/input/request-limits.js";
 import { type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
@@ -11,23 +11,22 @@ import type { Order } from "./sequence-index.js";
 import { type TaskFilter, narrowsByMore } from "./task-filter.js";
 import { type SearchEnd, type TaskSearch, sourcesOf } from "./task-search.js";
 
-/** Most tasks of a page. */
 export const MAX_PAGE_TASKS = 1_000;
-/** Data and results in one page: a page of large tasks is shorter. At least one task is in it. */
+/** Limit on the data and results in a page. A page always has room for one task. */
 const MAX_PAGE_TEXT = 8 * 1024 * 1024;
 /** Tasks whose data is read in one step. */
 const READ_STEP = 50;
-/** How long a page is looked for whose tasks are few among many. */
+/** Default time limit for filling a page when few tasks match. */
 const WAIT_LIMIT_MS = 50;
 
 export interface ListQuery extends TaskFilter {
   /** From 1 to MAX_PAGE_TASKS. */
   readonly limit: number;
-  /** By submission; newest first where it is not given. */
+  /** Order of submission. Default: newest first. */
   readonly order?: Order | undefined;
-  /** `nextCursor` of the page before, of the same query. */
+  /** `nextCursor` of the previous page of the same query. */
   readonly cursor?: string | undefined;
-  /** No further tasks are looked through after so long; default 50. */
+  /** Time limit for the scan. Default: 50. */
   readonly waitLimitMs?: number | undefined;
 }
 
@@ -35,7 +34,7 @@ export interface TaskPage {
   readonly tasks: readonly Task[];
   /** Undefined at the end. With filters, a page may be short or empty and not be the last. */
   readonly nextCursor: string | undefined;
-  /** Tasks that were looked through. */
+  /** Number of tasks scanned. */
   readonly searched: number;
 }
 
@@ -46,7 +45,7 @@ export interface IdPage {
 }
 
 /**
- * One page of tasks, with all that is known of them.
+ * Returns one page of tasks with their data and results.
  * @throws InvalidCursor, RedisUnavailable
  */
 export async function listTasks(
@@ -59,14 +58,14 @@ export async function listTasks(
   return readPage(store, states, end);
 }
 
-/** Ids alone. @throws InvalidCursor, RedisUnavailable */
+/** Returns only the IDs. @throws InvalidCursor, RedisUnavailable */
 export async function listIds(search: TaskSearch, query: ListQuery): Promise<IdPage> {
   const ids: string[] = [];
   const { next } = await page(search, query, (id) => ids.push(id));
   return { ids, nextCursor: cursorOf(next) };
 }
 
-/** @param take is given each task of the page, and says how many it has */
+/** @param take receives each task of the page and returns the count so far */
 function page(
   search: TaskSearch,
   { cursor, limit, waitLimitMs = WAIT_LIMIT_MS, ...query }: ListQuery,
@@ -100,16 +99,16 @@ async function readPage(
   return { tasks, nextCursor: cursorOf(next), searched };
 }
 
-// The place in a listing, as opaque text for clients: the sequence behind which the next page starts.
+// A list cursor is opaque text for clients. It encodes the sequence after which the next page starts.
 
 const VERSION = "1";
 
-/** The cursor of the page that begins behind a sequence. */
+/** The cursor of the page that starts after a sequence. */
 export function encodeCursor(sequence: number): string {
   return Buffer.from(`${VERSION}:${sequence}`).toString("base64url");
 }
 
-/** Undefined where nothing comes behind it. */
+/** Undefined if there is no next page. */
 export function cursorOf(next: number | undefined): string | undefined {
   return next === undefined ? undefined : encodeCursor(next);
 }
@@ -118,20 +117,20 @@ export function cursorOf(next: number | undefined): string | undefined {
 export function decodeCursor(cursor: string): number {
   const match = /^1:([0-9]{1,16})$/.exec(Buffer.from(cursor, "base64url").toString("latin1"));
   const sequence = Number(match?.[1]);
-  // Decoding forgives what encoding would not write; only the one spelling counts.
+  // Base64 decoding is lenient, so accept only the canonical encoding.
   if (!Number.isSafeInteger(sequence) || encodeCursor(sequence) !== cursor)
     throw new InvalidCursor();
   return sequence;
 }
 
-// How many tasks match a filter: told by the sizes of sets where those hold what is asked for and nothing
-// else, and counted one by one where they do not.
+// Counts the tasks that match a filter. Uses set sizes if the sets hold exactly the matching tasks, and scans
+// otherwise.
 
 export interface CountQuery extends TaskFilter {
   readonly statuses: readonly TaskStatus[];
-  /** `nextCursor` of the count before, of the same query, which this one adds to. */
+  /** `nextCursor` of the previous count for the same query. The counts add up. */
   readonly cursor?: string | undefined;
-  /** No further tasks are looked through after so long. */
+  /** Time limit for the scan. */
   readonly waitLimitMs: number;
 }
 
@@ -139,7 +138,7 @@ export interface TaskCount {
   readonly count: number;
   /** Undefined once all are counted. */
   readonly nextCursor: string | undefined;
-  /** Tasks that were looked through. */
+  /** Number of tasks scanned. */
   readonly searched: number;
 }
 
@@ -183,7 +182,7 @@ async function sizeOf(
   return (sizes as number[]).reduce((sum, size) => sum + size, 0);
 }
 
-/** Whether the sets of a status hold no task that the rest of the filter leaves out. */
+/** Whether every task in the sets of a status matches the rest of the filter. */
 function isWholeSet(status: TaskStatus, filter: TaskFilter): boolean {
   // Pending tasks have sets for each queue, others do not.
   const sets = status === TaskStatus.PENDING ? BY_QUEUE : BY_STATUS;

@@ -1,5 +1,5 @@
-// Looks through tasks in the order of their submission for those that match, for a bounded time: whoever
-// wants more goes on where it ended.
+// Scans tasks in submission order for matches, within a time limit. The caller can continue from where a scan
+// stopped.
 import type { Redis } from "ioredis";
 import { KeyScope, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { Seals } from "../../../security/encryption/seals.js";
@@ -22,38 +22,38 @@ import {
 } from "./sequence-index.js";
 import { type TaskFilter, TaskMatcher } from "./task-filter.js";
 
-/** Tasks looked at in the first step, and in any: the node and Redis serve others in between. */
+/** Tasks in the first step, and at most in any step. The node and Redis serve other requests between steps. */
 const FIRST_STEP = 64;
 const MAX_STEP = 1_000;
 
 export interface SearchQuery extends TaskFilter {
-  /** By submission; newest first where it is not given. */
+  /** Order of submission. Default: newest first. */
   readonly order?: Order | undefined;
-  /** Sequence behind which it goes on; undefined from the beginning. */
+  /** Sequence to continue after. Undefined starts at the beginning. */
   readonly after?: number | undefined;
   /** Only tasks with these sequences. */
   readonly within?: SequenceRange | undefined;
-  /** No further step begins after so long. */
+  /** No further step begins after this time has elapsed. */
   readonly waitLimitMs: number;
   /** No further step begins after this many tasks. */
   readonly maxSearched?: number | undefined;
 }
 
 /**
- * Is shown each task that matches, in the order asked for, with its state as it is stored.
- * @returns whether it wants to see more
+ * Receives each matching task and its stored state, in the requested order.
+ * @returns whether to continue
  */
 export type Visitor = (id: string, state: Buffer) => boolean;
 
 export interface SearchEnd {
-  /** Where to go on; undefined where no task is left. */
+  /** Sequence to continue after. Undefined if no tasks are left. */
   readonly next: number | undefined;
-  /** Tasks that were looked at. */
+  /** Number of tasks scanned. */
   readonly searched: number;
 }
 
 interface FoundTask extends IndexedTask {
-  /** Undefined where it does not match. */
+  /** Undefined if the task does not match. */
   readonly state: Buffer | undefined;
 }
 
@@ -89,7 +89,7 @@ export class TaskSearch {
       );
     }
     if (ids.length > 0) return this.#amongFew(ids, query, visit);
-    // A name says which task is meant: where there is one, nothing is looked through.
+    // If the text is a task's ID or key, skip the scan.
     const named = text === "" || after !== undefined ? [] : await this.#named(text);
     if (named.length > 0) return this.#amongFew(named, { ...query, text: undefined }, visit);
     const reading = { redis: this.#redis, keys: this.#keys, store: this.#store };
@@ -114,7 +114,7 @@ export class TaskSearch {
     const endsAtMs = performance.now() + query.waitLimitMs;
     let range = after === undefined ? within : behind(within, after, order);
     let searched = 0;
-    // Where most match, the first step is enough; where few do, steps grow.
+    // The first step suffices if most tasks match. Otherwise the steps grow.
     for (let count = FIRST_STEP; ; count = Math.min(MAX_STEP, count * 4)) {
       const { tasks, exhausted } = await firstOf(this.#redis, sources, range, order, count);
       const judged = await this.#judge(tasks, matcher);
@@ -130,7 +130,7 @@ export class TaskSearch {
     }
   }
 
-  /** Looks at these tasks alone. */
+  /** Searches only the given tasks. */
   async #amongFew(ids: readonly string[], query: SearchQuery, visit: Visitor): Promise<SearchEnd> {
     const { order = "newest", after, within = EVERY_SEQUENCE } = query;
     const { above, below } = after === undefined ? within : behind(within, after, order);
@@ -151,8 +151,8 @@ export class TaskSearch {
   }
 
   /**
-   * Which of the tasks match; of the first ones alone where those behind them have so much data that it is
-   * read in the next step.
+   * Matches the tasks against the filter. If their data is too large for one read, returns only the first ones
+   * and leaves the rest to the next step.
    */
   async #judge(tasks: readonly IndexedTask[], matcher: TaskMatcher): Promise<FoundTask[]> {
     const states = await this.#store.stored(tasks.map(({ id }) => id));
@@ -219,7 +219,7 @@ export class TaskSearch {
   }
 }
 
-/** A key may have gone over to another task, or stand for one that is gone. */
+/** A key may have passed to another task, or refer to a removed one. */
 function isNamed(id: string, state: Buffer | undefined, text: string): boolean {
   if (state === undefined) return false;
   const { idempotencyKey, uniqueKey } = new StateHead(state).definition;
@@ -232,9 +232,9 @@ function show(tasks: readonly FoundTask[], visit: Visitor): { seen: number; isFu
   return { seen: last < 0 ? tasks.length : last + 1, isFull: last >= 0 };
 }
 
-// Which sets hold the tasks that a filter asks for.
+// Selects the sets that hold the candidates for a filter.
 
-/** One that has completed has no error: nobody looks for one among those. */
+/** Completed tasks have no error, so an error search skips them. */
 const MAY_HAVE_ERROR: readonly TaskStatus[] = [
   TaskStatus.SCHEDULED,
   TaskStatus.PENDING,
@@ -243,7 +243,7 @@ const MAY_HAVE_ERROR: readonly TaskStatus[] = [
   TaskStatus.CANCELLED,
 ];
 
-/** Keys of sets by sequence; none where no task can match. */
+/** Keys of sets ordered by sequence. Empty if no task can match. */
 export async function sourcesOf(
   redis: Redis,
   keys: RedisKeys,
@@ -287,7 +287,7 @@ function setsOf(keys: RedisKeys, status: TaskStatus): readonly string[] {
   }
 }
 
-/** The sets of pending tasks are one for each lane. */
+/** Pending tasks have one set per lane. */
 async function lanesOf(
   redis: Redis,
   keys: RedisKeys,
@@ -303,13 +303,13 @@ async function lanesOf(
   return names.map((name) => keys.lane(name));
 }
 
-// From times to places in the order of submission: a search by time looks at the tasks of that time alone.
+// Maps submission times to sequences, so that a search by time scans only the tasks of that period.
 
-/** Tasks looked at in one step: 5 steps find a place among a million. */
+/** Tasks probed per step. Five steps find a position among a million tasks. */
 const PROBES = 15;
-/** What is nearer than so many tasks is near enough: whoever walks them looks at their times. */
+/** The search stops within this many tasks, because the scan checks each task's time anyway. */
 const NEAR = 64;
-/** A task may stand behind one that was submitted a little later, as where a key had to be looked up. */
+/** A task may be sequenced after one submitted slightly later, for example if its key had to be looked up. */
 const SLACK_MS = 10_000;
 
 export interface SubmissionTimes {
@@ -325,7 +325,7 @@ interface Reading {
   readonly store: TaskStore;
 }
 
-/** Every task of these times is in the range; some others may be. */
+/** The range contains every task of the period, and possibly others. */
 async function sequencesOf(
   reading: Reading,
   { fromMs, toMs }: SubmissionTimes,
@@ -340,8 +340,8 @@ async function sequencesOf(
 }
 
 /**
- * Two sequences between which the tasks of before a time meet those of after it. What was once read of a
- * task holds, though ranks move as tasks come and go.
+ * Two sequences that bracket a submission time. Ranks shift as tasks come and go, but a task's sequence and
+ * time stay valid once read.
  */
 async function placeOf(reading: Reading, atMs: number, count: number): Promise<SequenceRange> {
   let { above, below } = EVERY_SEQUENCE;
@@ -360,7 +360,7 @@ async function placeOf(reading: Reading, atMs: number, count: number): Promise<S
         below = Math.min(below, sequence);
       }
     }
-    // None of them is there any more: begin with what is known.
+    // All probed tasks were removed, so use the bounds found so far.
     if (times.length === 0) break;
   }
   return { above, below };

@@ -9,10 +9,11 @@
 -- Its id: <log index>-<place of its first change in the entry>. The same log gives the same records.
 --- @include "attempt-history.lua"
 
--- How attempts ended that did not complete their tasks, for the stream of events: {outcome, error,
--- {change, attempt, …}, outcome, …}, change being its place in the record. Many are lost together, for one reason.
+-- Attempts that ended without completing their task are listed as {outcome, error, {change, attempt, …},
+-- outcome, …}, where change is a position in the record. They are grouped because many are often lost for the
+-- same reason.
 
--- Adds one to the list.
+-- Adds an ended attempt to the list.
 local function with_end(list, change, attempt, outcome, message)
   local MAX_ERROR_BYTES = 200
   local n, text = #list, cut(message, MAX_ERROR_BYTES)
@@ -28,14 +29,14 @@ end
 local previous_event -- set by apply.lua
 local note, append_events
 do
-  local MAX_CHANGES = 128 -- of one record
+  local MAX_CHANGES = 128 -- per record
   local records, record, room = {}, nil, 0
-  local ends = {} -- number of a record -> attempts that ended in it
+  local ends = {} -- record number -> attempts that ended in it
   local byte, sub = string.byte, string.sub
   local run, run_size, run_status, run_attempts, run_worker, run_lane, run_type
 
-  -- Field 2 of the definition, behind the id (field 1); tag and length, 1 byte each for an id, are in
-  -- front of both.
+  -- Reads the type, field 2 of the definition. It follows the ID (field 1), whose tag and length take 1 byte
+  -- each.
   local function type_of(id, definition)
     local at = #id + 3
     local tag, length, more = byte(definition, at, at + 2)
@@ -44,7 +45,7 @@ do
     return sub(definition, at + 3, at + 2 + length - 128 + 128 * more)
   end
 
-  -- Notes the state that a task has now.
+  -- Records a task's current state as a change.
   function note(id, s)
     local status, attempts, worker, lane = s[STATUS], s[ATTEMPTS], s[WORKER], s[LANE]
     local type = type_of(id, s[DEFINITION])
@@ -70,8 +71,8 @@ do
     record[n + 4], record[n + 5], record[n + 6] = lane, type, run
   end
 
-  -- Appends what the entry changed. A record that is there already, because Redis kept the stream and
-  -- lost the rest, is the same one.
+  -- Appends the entry's changes to the stream. A record may already exist if Redis kept the stream and lost the
+  -- rest. It is then identical, so the error is ignored.
   function append_events(entry, max_records)
     local count = #records
     if count == 0 then return end

@@ -6,7 +6,7 @@
 
 local flush, unlist_finished
 do
-  -- Arguments of the commands that move tasks between sets, each made once for a batch.
+  -- Caches the key of each lane for the duration of a batch.
   local lane_keys = {}
 
   local function index_of(state, status)
@@ -18,7 +18,8 @@ do
     return key
   end
 
-  -- A time as ZADD takes it: a number would be formatted for each task, to 17 digits, and most end together.
+  -- Caches times as text for ZADD. A number would be formatted to 17 digits per task, and most tasks share a
+  -- time.
   local times = {}
 
   local function time_text(ms)
@@ -97,7 +98,7 @@ do
           add(removes.of(HELD), id)
         end
       end
-      -- One batch may retry a task and end it another way.
+      -- One batch may retry a task and finish it with a different status.
       if before ~= now and ENDED_INDEX[before] then unlist_finished(removes, id, state, before) end
       if state[OPTIONS] ~= "" then
         index_options(id, state, before)
@@ -121,7 +122,7 @@ do
     for key in pairs(lanes) do list_lane(key) end
     write_counts()
     for lane in pairs(new_in) do
-      redis.call("ZADD", QUEUES, 0, queue_of(lane)) -- listed from its first task on
+      redis.call("ZADD", QUEUES, 0, queue_of(lane)) -- listed once it has had a task
     end
   end
 end

@@ -21,8 +21,8 @@ local function remove_expired_keys(at_ms, limit)
   for _, old in ipairs(over) do forget_key(old) end
 end
 
--- Each key that is kept pays for the removal of two that are over: removal is bounded and falls
--- behind nothing, and it depends on the log alone, not on how entries are cut into batches.
+-- Storing a key also removes up to two expired keys. This bounds the work, keeps up with new keys, and depends
+-- only on the log, not on how entries are batched.
 local function keep_key(key, id, at_ms, until_ms)
   if dump then keep_key_image(key) end
   redis.call("SET", IDEMPOTENT .. key, cmsgpack.pack(until_ms, id))

@@ -3,9 +3,9 @@
 --- @include "state.lua"
 local OPTIONS = 16 -- in a state: MessagePack {deadline, unique key, cancels, awaited, {id, …}}
 local DEADLINE, UNIQUE_KEY = 1, 2 -- 0 and "" for none
-local CANCELS = 3 -- 1: it is cancelled where a task that it waits for does not complete
-local AWAITED = 4 -- 1: other tasks wait for it; where it has ended, it is to be settled
-local WAITS = 5 -- ids of the tasks that have not completed yet
+local CANCELS = 3 -- 1: it is cancelled if a dependency does not complete
+local AWAITED = 4 -- 1: other tasks wait for it, so it must be settled once it finishes
+local WAITS = 5 -- IDs of the dependencies that have not completed yet
 local FAMILY = 6 -- 0 or absent, or since mesh version 3 an array of:
 local HOLDERS = 1 -- number of unfinished tasks that depend on this one
 local IS_HOLDING = 2 -- 1: it counts in HOLDERS of its dependencies
@@ -134,13 +134,13 @@ local function has_due_time(state)
   return not is_waiting(state)
 end
 
--- Other tasks wait for it; where it has ended, they do not know yet.
+-- Whether other tasks wait for this one. If it has finished, they have not been settled yet.
 local function is_awaited(state)
   return state[OPTIONS] ~= "" and options_of(state)[AWAITED] == 1
 end
 
--- The task that has not ended and holds the key; nil where none does. What the key names decides
--- nothing: the state does, so that no key can stay behind and block.
+-- Returns the unfinished task that holds a unique key, or nil. It checks the task's state, so that a stale key
+-- cannot block submissions.
 local function holder_of(key)
   local id = key ~= "" and redis.call("GET", UNIQUE .. key)
   if not id then return nil end
@@ -167,9 +167,9 @@ local function retention_of(state, status)
   return key .. ":own", state[FINISHED_AT] + age_ms, of_queue
 end
 
--- Calls `action(key)` for each set that lists a waiting task. Rewriting a wide task for every
--- dependency would take quadratic time. It is therefore told of one pseudo-random dependency, and of
--- the others only if they fail. On average, half of the rest have finished by the time that one does.
+-- Calls `action(key)` for each set that lists a waiting task. Rewriting a wide task for every dependency would
+-- take quadratic time. It therefore watches one pseudo-random dependency, and the others only for failure. On
+-- average, half of the rest have finished by the time that one does.
 local function index_waits(options, action)
   local waits = options[WAITS]
   local watched = #waits > MAX_EXACT_WAITS
@@ -188,13 +188,13 @@ local function list_options(id, state, options)
   index_waits(options, function(key) redis.call("ZADD", key, state[SEQUENCE], id) end)
 end
 
--- Takes a task out of the sets of its deadline and of what it waits for.
+-- Removes a task from the deadline and dependency indexes.
 local function unlist_options(id, options)
   if options[DEADLINE] > 0 then redis.call("ZREM", DEADLINES, id) end
   index_waits(options, function(key) redis.call("ZREM", key, id) end)
 end
 
--- Called for each changed task that has options; before: the status that Redis has, nil for none.
+-- Called for each changed task that has options. `before` is the status stored in Redis, or nil.
 local function index_options(id, state, before)
   local options = options_of(state)
   local key, was_live = options[UNIQUE_KEY], before and not ENDED_INDEX[before]
@@ -203,7 +203,7 @@ local function index_options(id, state, before)
   if keyed and (not before or has_ended(state)) then redis.call("ZADD", keyed, state[SEQUENCE], id) end
   if has_ended(state) then
     if debouncing then redis.call("ZREM", debouncing, id) end
-    -- As a snapshot brings it: others wait for it and do not know yet.
+    -- A task restored from a snapshot may have dependents that are not settled yet.
     if not before and options[AWAITED] == 1 then
       redis.call("ZADD", SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)
     end

@@ -6,8 +6,8 @@ local OUTCOME = {
 }
 local outcomes = {}
 
--- The tasks of OUTCOME.PROMOTED that are pending after the whole entry, with the state that they have:
--- a later command of it may have cancelled one.
+-- Reduces OUTCOME.PROMOTED to the tasks that are still pending after the whole entry, and adds their states. A
+-- later command in the entry may have cancelled one.
 local function close_outcome(entry)
   if not entry.outcome then return end
   local pending = {}
@@ -18,7 +18,7 @@ local function close_outcome(entry)
   entry.outcome[OUTCOME.PROMOTED] = pending
 end
 
--- An entry with nothing to tell has no outcome: the usual case costs nothing.
+-- The outcome is created on first use, because most entries have nothing to report.
 local function report(entry, list, value)
   if not entry.outcome then
     entry.outcome = { entry[1], {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {} }

@@ -3,9 +3,9 @@
 --- @include "flush.lua"
 --- @include "kept-keys.lua"
 
--- The tasks must be loaded, and ended. A restore that replaces a task has already loaded its variables.
+-- The tasks must be loaded and finished. A restore that replaces a task has already loaded its variables.
 local function remove_tasks(ids, keeps_variables)
-  flush() -- indexes then hold what the batch made of the tasks so far
+  flush() -- so that the indexes reflect the batch so far
   local own_keys = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
   local removes_variables = not keeps_variables and redis.call("EXISTS", VARIABLES) == 1
   local owned, removes = { n = 0 }, argument_lists()
@@ -37,7 +37,7 @@ local function remove_tasks(ids, keeps_variables)
   write_counts()
 end
 
--- Makes an outdated copy of a completed task removable. The snapshot or the log says what needs it now.
+-- Makes an outdated copy of a completed task removable. The snapshot or the log determines what needs it now.
 local function forget_needs(state)
   local options = options_of(state)
   options[AWAITED] = 0

@@ -1,12 +1,12 @@
 -- The commands that every task goes through: Submit, Assign, Finish and Release.
 
--- Submit: creates tasks, pending at once or scheduled. A known id, an idempotency key within its
--- window, or a unique key of a task that has not ended leaves what is there alone and is reported with
--- the id of the task that exists. What depends on other tasks is decided here alone: the leader hears
--- that such a task is pending. A debounced submission may be merged into another task, see edits.lua.
+-- Submit: creates pending or scheduled tasks. A known ID, an unexpired idempotency key or the unique key of an
+-- unfinished task makes a submission a duplicate, which is reported with the existing task's ID. Anything that
+-- depends on other tasks is decided only here, so the leader is notified if such a task is pending. A debounced
+-- submission may be merged into another task, see edits.lua.
 -- command: kind, items (id, lane, sequence, run at, idempotency key, definition,
 --          position of its data among the payload arguments (0: in the definition), options as in a state),
---          until when idempotency keys given here hold
+--          expiry of the idempotency keys
 local function submit(entry, command)
   local at_ms, items, until_ms = entry[2], command[2], command[3]
   for i = 1, #items, 8 do
@@ -55,8 +55,8 @@ end
 
 transitions[1], strides[1] = submit, 8
 
--- Assign: pending tasks, or scheduled ones that are due, run on a node; the index of the entry is
--- their fence. A task in any other state is reported as a contradiction and left alone.
+-- Assign: starts pending or due tasks on a node, with the entry's index as their fence. A task in any other
+-- state is left unchanged and reported as a contradiction.
 -- command: kind, items (id, attempt), node id
 local function assign(entry, command)
   local items, at_ms = command[2], entry[2]
@@ -75,8 +75,8 @@ end
 
 transitions[2], strides[2] = assign, 2
 
--- Finish: ends running attempts. One whose fence is not that of the running attempt is stale: it
--- changes nothing and is reported.
+-- Finish: ends running attempts. An item whose fence does not match the running attempt changes nothing and is
+-- reported as stale.
 -- command: kind, items (id, fence, started at, finished at, next status, value, detail)
 --   COMPLETED: value = result, detail = true when the result is large
 --   SCHEDULED or DEAD: value = TaskError, detail = {attempt outcome, message, run at, stack}
@@ -110,10 +110,9 @@ end
 
 transitions[3], strides[3] = finish, 7
 
--- Release: takes running tasks away from their node; they are at their old place again, pending, or
--- scheduled where they are to wait. The attempt does not count. One with another fence is stale:
--- reported, nothing changed.
--- command: kind, items (id, fence, attempt outcome or 0 if a prefetched task never started, why, run at)
+-- Release: returns running tasks to their original queue position, as pending or, if they must wait, as
+-- scheduled. The attempt does not count. An item with another fence changes nothing and is reported as stale.
+-- command: kind, items (id, fence, attempt outcome or 0 if a prefetched task never started, reason, run at)
 local function release(entry, command)
   local items = command[2]
   for i = 1, #items, 5 do

@@ -5,23 +5,23 @@ local LAYOUT = ">BI4I4ddddHc0I4c0Hc0I4c0Hc0I4c0I4c0dI4c0I4"
 local STATUS, ATTEMPTS, LOSSES = 1, 2, 3
 local RUN_AT, STARTED_AT, FINISHED_AT = 4, 5, 6
 local FENCE = 7
--- Decimal text, as ZADD takes it: a number would be formatted anew with each move, for 1 us.
+-- Decimal text for ZADD. Formatting a number would cost 1 us on every move.
 local SEQUENCE = 8
 -- "<priority>:<queue>"
 local LANE = 9
 local WORKER = 10
--- TaskDefinition in protobuf, opaque here; its data is in a key of its own when it is large.
+-- TaskDefinition in protobuf, opaque here. Large data is stored in a separate key.
 local DEFINITION = 11
--- JSON text, "" for none; this byte, which starts no JSON, when it is in a key of its own.
+-- JSON text, or "" for none. ELSEWHERE, which cannot start JSON, means that it is in a separate key.
 local RESULT, ELSEWHERE = 13, "\1"
 -- TaskError in protobuf, "" for none. Its stack is in the history, and ELSEWHERE here.
 local ERROR = 12
--- Ended attempts but a completed one, oldest first, in MessagePack; "" for none.
+-- Ended attempts except a completed one, oldest first, in MessagePack; "" for none.
 local HISTORY = 14
--- Index of the entry that last changed the task: a state is never changed by an entry at or before it.
+-- Index of the entry that last changed the task. No entry at or before it changes the state again.
 local CHANGED = 15
--- The string at 16: see options.lua.
--- How often its node lived on and had let its lease run out; LOSSES: the task may have been the cause.
+-- LAPSES counts leases that expired while the node stayed alive. LOSSES counts lost attempts, which the task
+-- may have caused. For field 16, see options.lua.
 local LAPSES = 17
 -- A suspended task has MessagePack after these fields, unpacked as `state.suspension`:
 -- {1 if it resumes at RUN_AT, 0 or the relatives that it waits for, {sleep, …}, {event, …}}.
@@ -55,7 +55,7 @@ local STATUS_INDEX = {
   [CANCELLED] = PREFIX .. "cancelled",
 }
 
--- Ended tasks by the time of their end: what is kept of them is bounded, see upkeep-commands.lua.
+-- Finished tasks by finish time, for retention. See upkeep-commands.lua.
 local ENDED_INDEX = {
   [COMPLETED] = PREFIX .. "ended:completed",
   [DEAD] = PREFIX .. "ended:dead",

@@ -3,8 +3,8 @@
 
 -- As in apply-outcome.ts.
 local STORED, REPEATED, TOO_LATE, NO_TASK, OVER_LIMIT = 0, 1, 2, 3, 4
--- As STEP_LIMITS. They decide what a log entry means, so changing them needs a mesh version.
--- In the order of a usage.
+-- As STEP_LIMITS, in the order of a usage array. They affect what an entry means, so a change needs a mesh
+-- version.
 local LIMITS = { 10000, 8388608, 1000, 4194304, 40000, 16777216, 40000, 8388608 }
 -- Added to the step kind of a reserved write, as in command-encoder.ts.
 local RESERVED_KIND = 16
@@ -42,7 +42,7 @@ local function write(entry, id, fence, kind, name, duration, value)
   local state = tasks[id]
   if not has_fence(state, fence) then return TOO_LATE end
   if steps.position(id, kind, name) then return REPEATED end
-  -- An event that came first needs no wait, and cannot time out.
+  -- If the event has already arrived, no wait is needed and it cannot time out.
   if kind == STEP_WAIT and steps.position(id, STEP_EVENT, name) then return REPEATED end
   local record = { entry[1], entry[2], kind, name, fence, state[ATTEMPTS], duration, value, reserved }
   return store(id, record)

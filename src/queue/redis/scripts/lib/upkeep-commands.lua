@@ -1,10 +1,9 @@
--- The commands that the leader proposes on its own: Promote, Expire, Overdue, Settle and Keep.
+-- The commands that the leader proposes automatically: Promote, Expire, Overdue, Settle and Keep.
 
--- Promote: scheduled tasks whose time has come are pending, the earliest first, up to a limit.
--- Reports each.
+-- Promote: makes due scheduled tasks pending, earliest first, up to a limit. Reports each one.
 -- command: kind, limit
 local function promote(entry, command)
-  flush() -- what this batch scheduled or cancelled so far counts
+  flush() -- include this batch's changes so far
   local due = redis.call("ZRANGEBYSCORE", DUE, "-inf", entry[2], "LIMIT", 0, command[2])
   load(due)
   for _, id in ipairs(due) do
@@ -17,16 +16,15 @@ end
 
 transitions[7] = promote
 
--- Expire: removes ended tasks that are past what the retention allows, the first to end first, up to
--- a limit over all rules. It looks at no task that stays but at those of which others that wait for
--- them do not know yet that they have ended: a snapshot tells them by the task itself.
--- command: kind, limit, rules (status, ended before, most that are kept, suffix of the set in retention_of,
+-- Expire: removes finished tasks that exceed their retention, oldest first, up to one limit for all rules. It
+-- skips a task whose dependents are not settled yet, because a snapshot needs that task to settle them.
+-- command: kind, limit, rules (status, finished before, maximum kept, suffix of the set in retention_of,
 --          last entry that may have changed a task or 0 for any),
 --          expired idempotency keys to remove, event records to keep (0: all)
 local function expire(entry, command)
   if command[4] > 0 then remove_expired_keys(entry[2], command[4]) end
   if command[5] > 0 then redis.call("XTRIM", EVENTS, "MAXLEN", command[5]) end
-  flush() -- what this batch ended so far counts
+  flush() -- include the tasks that this batch has finished
   local left, rules = command[2], command[3]
   for i = 1, #rules, 5 do
     local key = ENDED_INDEX[rules[i]] and ENDED_INDEX[rules[i]] .. rules[i + 3]
@@ -54,8 +52,8 @@ end
 
 transitions[31] = expire
 
--- Overdue: tasks whose deadline has passed are dead, whatever they wait for. Those that have ended,
--- or whose deadline was lifted, are left alone; where one is pending, the leader takes it up again.
+-- Overdue: marks tasks past their deadline as dead, whatever they are waiting for. Finished tasks and those
+-- whose deadline was lifted are unchanged. A pending one is reported so that the leader reloads it.
 -- command: kind, items (id), TaskError
 local function overdue(entry, command)
   for _, id in ipairs(command[2]) do
@@ -76,10 +74,10 @@ end
 
 transitions[32], strides[32] = overdue, 1
 
--- Settle: goes through the tasks that wait for tasks that have ended, up to a limit; those that wait
--- for nothing any more are ready, those whose dependency failed are cancelled unless they run all the
--- same, and so on with those that wait for them. Also updates branches and releases children, each up to
--- the same limit. Reports whether there is more to do.
+-- Settle: updates the dependents of finished tasks, up to a limit. A task with no dependencies left becomes
+-- ready. A task whose dependency failed is cancelled unless it runs regardless, and this cascades to its own
+-- dependents. Also updates branches and releases children, each up to the same limit. Reports whether there is
+-- more to do.
 -- command: kind, limit
 local function settle_one(entry, id, awaited, completed)
   local state = tasks[id]
@@ -102,7 +100,7 @@ local function settle_one(entry, id, awaited, completed)
   if #waits == 0 then make_ready(entry, id) else touch(entry, id) end
 end
 
--- Nobody waits for the task any more.
+-- Records that no task waits for this one any more.
 local function settled(entry, id)
   redis.call("ZREM", SETTLING, id)
   load({ id })
@@ -141,7 +139,7 @@ local function release_children(entry, left)
   end
 end
 
--- A wide task counts as one task for every so many dependencies.
+-- A wide task costs one unit of the limit per this many dependencies.
 local WAITS_PER_UNIT = 10
 
 local function settle(entry, command)
@@ -150,7 +148,7 @@ local function settle(entry, command)
   descendants.settle(entry, left)
   release_children(entry, left)
   while left > 0 do
-    flush() -- what was made to wait, or cancelled, so far counts
+    flush() -- include the waits and cancellations so far
     local head = redis.call("ZRANGE", SETTLING, 0, 0, "WITHSCORES")
     if #head == 0 then return end
     local awaited, completed = head[1], head[2] == "1"

@@ -1,11 +1,11 @@
 -- The tasks that a batch touches: read with one MGET, changed in memory, written with one MSET.
 -- Transitions edit states only; which sets a task is in follows from its status, here alone.
 --- @include "before-images.lua"
-local tasks = {} -- id -> state, or false where no such task is known
-local stored_status = {} -- id -> status as Redis has it
+local tasks = {} -- id -> state, or false if the task does not exist
+local stored_status = {} -- id -> status stored in Redis
 local changed, is_changed = {}, {} -- ids in the order of their first change
 
--- Below Lua's limit of values on its stack (8000), and even, so that pairs stay together.
+-- Below Lua's stack limit of 8000 values, and even so that pairs stay together.
 local MAX_ARGS = 6000
 
 local function in_chunks(command, key, list)
@@ -32,7 +32,7 @@ local function load(ids)
   end
 end
 
--- As change below, for what is none in the eyes of those who watch the task.
+-- Like change, but emits no event for watchers.
 local function touch(entry, id)
   local state = tasks[id]
   state[CHANGED] = entry[1]
@@ -43,20 +43,20 @@ local function touch(entry, id)
   end
 end
 
--- Call it once for each transition, when the state is what it is after it.
+-- Call once per transition, after the state has been updated.
 local function change(entry, id)
   touch(entry, id)
   note(id, tasks[id])
 end
 
--- Appends to a list that knows its length: asking a table for it takes a search.
+-- Appends to a list that stores its length, because the # operator performs a search.
 local function add(list, first, second)
   local n = list.n + 1
   list[n], list.n = first, n
   if second then list[n + 1], list.n = second, n + 1 end
 end
 
--- Lists of arguments by key, the keys in the order of their first use.
+-- Argument lists by key. Keys are kept in order of first use.
 local function argument_lists()
   local lists = { keys = {} }
   function lists.of(key)
