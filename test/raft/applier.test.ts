@@ -1,4 +1,4 @@
-// Entries and snapshots on their way to the state machine: what waits, what is dropped, what ends it.
+// Tests how entries and snapshots are queued, dropped and applied to the state machine.
 import { beforeEach, expect, test, vi } from "vitest";
 import {
   emptyMembership,
@@ -11,7 +11,7 @@ import {
 import { Applier, SnapshotContent } from "../../src/raft/applier.js";
 import { broken, gate, Journal } from "./journal-machine.js";
 
-/** What the disk holds: the newest snapshot, in chunks of one line each. */
+/** The newest snapshot on disk. It is read in chunks of one line. */
 let onDisk: { readonly meta: SnapshotMeta; readonly data: Buffer } | undefined;
 let machine: Journal;
 let stopping: AbortController;
@@ -69,7 +69,7 @@ test("entries wait until the snapshot on disk is restored", async () => {
   expect(machine.applied).toEqual(["one", "two", "three"]);
 });
 
-test("entries that waited for a snapshot are dropped with it where a newer one covers them", async () => {
+test("a newer snapshot discards the pending snapshot and the entries that it covers", async () => {
   const { closed, open } = gate();
   machine.restoreGate = closed;
   const applier = createApplier();
@@ -86,7 +86,7 @@ test("entries that waited for a snapshot are dropped with it where a newer one c
   expect(happened).not.toContain("applied 11");
 });
 
-test("a snapshot that is replaced on disk while it is read is no failure: a newer one is coming", async () => {
+test("a snapshot that is replaced on disk during a restore does not cause a failure", async () => {
   const { closed, open } = gate();
   machine.restoreGate = closed;
   const applier = createApplier();
@@ -104,7 +104,7 @@ test("a snapshot that is replaced on disk while it is read is no failure: a newe
   expect(machine.restored).toEqual([20]);
 });
 
-test("a state machine that cannot be restored ends the node", async () => {
+test("a failed restore is fatal", async () => {
   const failure = new Error("not a snapshot of mine");
   machine.restoreGate = broken(failure);
   const applier = createApplier();
@@ -116,7 +116,7 @@ test("a state machine that cannot be restored ends the node", async () => {
   expect(happened).not.toContain("applied 10");
 });
 
-test("nothing is applied once the node stops", async () => {
+test("nothing is applied after the node stops", async () => {
   const { closed, open } = gate();
   machine.restoreGate = closed;
   const applier = createApplier();
@@ -131,7 +131,7 @@ test("nothing is applied once the node stops", async () => {
   expect(happened).toEqual(["before restore"]);
 });
 
-test("between two chunks of a snapshot the event loop gets its turn", async () => {
+test("reading a snapshot yields to the event loop between chunks", async () => {
   const meta = putOnDisk(10, ["one", "two", "three"]);
   const content = new SnapshotContent({ snapshotChunk: readLine }, meta, stopping.signal);
   const order: string[] = [];
@@ -144,7 +144,7 @@ test("between two chunks of a snapshot the event loop gets its turn", async () =
   expect(order).toEqual(["one", "a turn", "two", "a turn", "three", "a turn"]);
 });
 
-test("the content of a snapshot ends where the node stops", async () => {
+test("reading a snapshot fails when the node stops", async () => {
   const meta = putOnDisk(10, ["one", "two"]);
   const content = new SnapshotContent({ snapshotChunk: readLine }, meta, stopping.signal);
   const chunks = content[Symbol.asyncIterator]();

@@ -29,7 +29,7 @@ async function committed(server: Server, text: string): Promise<void> {
   await proposal.committed;
 }
 
-/** Three servers that have decided three commands; all but one are lost. */
+/** Commits three commands on three servers, stops them all and returns the leader's folder. */
 async function survivorFolder(): Promise<string> {
   const leader = await vi.waitFor(() => cluster.leader(), WAIT_LIMIT);
   for (const text of ["one", "two", "three"]) await committed(leader, text);
@@ -52,7 +52,7 @@ async function withStorage<Result>(
 
 const NEW_MESH = { meshId: "another" };
 
-/** A state far beyond the old log, and beyond 32 bits. */
+/** A state whose index is far beyond the old log and exceeds 32 bits. */
 function stateAt(index: number, failure?: Error): FoundState {
   async function* content(): AsyncGenerator<Uint8Array> {
     yield await Promise.resolve(Buffer.from("recovered"));
@@ -62,7 +62,7 @@ function stateAt(index: number, failure?: Error): FoundState {
 }
 
 describe("a server whose cluster is lost", () => {
-  test("tells what it has, and how much of it was surely decided", async () => {
+  test("reports its membership, last index and commit index", async () => {
     const folder = await survivorFolder();
 
     const remains = await withStorage(folder, remainsOf);
@@ -92,7 +92,7 @@ describe("a server whose cluster is lost", () => {
     expect(server.node.softState.term).toBeGreaterThan(before.term);
   });
 
-  test("is of no use to its old cluster once it was begun, and can be refounded again", async () => {
+  test("leaves its old cluster once recovery starts, and can repeat an interrupted recovery", async () => {
     const folder = await survivorFolder();
     const before = await withStorage(folder, remainsOf);
     const interrupted = withStorage(folder, (storage) =>
@@ -116,7 +116,7 @@ describe("a server whose cluster is lost", () => {
     });
   });
 
-  test("that never had a log has nothing to be refounded from", async () => {
+  test("cannot be recovered if it never had a log", async () => {
     const dir = path.join(cluster.folderOf(nodeId("a")), "new");
     const storage = await openRaftStorage({ dir, files: nodeFileSystem });
     await expect(refound(storage, NEW_MESH, stateAt(0))).rejects.toThrow("without state");

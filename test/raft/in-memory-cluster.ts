@@ -1,5 +1,5 @@
-// Nodes of one process over real storage: messages go from one to another in a later turn of the
-// event loop, and a node can be stopped and started again from its disk.
+// An in-process cluster with real storage. Messages are delivered in a later event loop turn, and a node can be
+// stopped and restarted from its disk.
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -31,15 +31,15 @@ export interface Server {
   /** Commands in the order in which this server applied them. */
   readonly applied: readonly string[];
   readonly fatal: unknown[];
-  /** Calls of `write`, that is, syncs. */
+  /** Number of `write` calls, each of which is a sync. */
   writes: number;
-  /** Messages that it has handed to its transport. */
+  /** Number of messages passed to the transport. */
   sent: number;
 }
 
 export interface InMemoryClusterOptions {
   readonly node?: Partial<RaftNodeOptions>;
-  /** A file of the log is closed at about this size. */
+  /** Approximate size of a log segment. */
   readonly segmentBytes?: number;
 }
 
@@ -63,7 +63,9 @@ export class InMemoryCluster {
     return path.join(this.#folder, id);
   }
 
-  /** Opens the server's folder, new or as it was left. A new one that is not a founder joins later. */
+  /**
+   * Starts a server from a new or existing folder. A new server outside the bootstrap membership joins later.
+   */
   async startServer(id: NodeId, machine = new Journal()): Promise<Server> {
     const { segmentBytes } = this.#options;
     const storage = await openRaftStorage({
@@ -108,7 +110,7 @@ export class InMemoryCluster {
     await server?.storage.close();
   }
 
-  /** The server that leads, once all that run agree on it. */
+  /** Returns the leader. Throws unless all running servers agree on it. */
   leader(): Server {
     const servers = [...this.servers.values()];
     const leaders = new Set(servers.map(({ node }) => node.softState.leader));
@@ -120,7 +122,6 @@ export class InMemoryCluster {
     return leader;
   }
 
-  /** One that follows. */
   follower(): Server {
     const { id } = this.leader();
     const follower = [...this.servers.values()].find((server) => server.id !== id);

@@ -1,5 +1,4 @@
-// A state machine for tests: it keeps every command as text, and its snapshots hold them all. Tests
-// hold up what it does, or make it fail.
+// A test state machine that keeps every command as text. Tests can block its operations or make them fail.
 import type {
   Entry,
   LogIndex,
@@ -8,22 +7,21 @@ import type {
   StateSnapshot,
 } from "../../src/raft/index.js";
 
-/** Commands in one chunk of a snapshot. */
 const COMMANDS_PER_CHUNK = 100;
 
 export class Journal implements StateMachine {
   readonly applied: string[] = [];
   /** Indexes of the snapshots that it was restored from. */
   readonly restored: LogIndex[] = [];
-  /** Restores that were begun. */
+  /** Number of restores started. */
   restoresBegun = 0;
-  /** Chunks of snapshots that were asked for. */
+  /** Number of snapshot chunks requested. */
   chunksGiven = 0;
-  /** What a restore, and each chunk of a snapshot, waits for. */
+  /** Each chunk of a restore or a snapshot waits for the corresponding gate. */
   restoreGate: Promise<void> = Promise.resolve();
   snapshotGate: Promise<void> = Promise.resolve();
   snapshotFailure: Error | undefined;
-  /** Entries that a snapshot lies behind what is applied. */
+  /** Number of entries by which a snapshot lags the applied index. */
   snapshotLag = 0;
   compactThrough: LogIndex | undefined;
   /** Index of each command in `applied`. */
@@ -73,17 +71,17 @@ export class Journal implements StateMachine {
   }
 }
 
-/** A promise to wait for, and what lets those who wait go on. */
+/** Returns a promise and the function that resolves it. */
 export function gate(): { readonly closed: Promise<void>; readonly open: () => void } {
   let open = (): void => undefined;
   const closed = new Promise<void>((resolve) => (open = resolve));
   return { closed, open };
 }
 
-/** What fails whoever waits for it. */
+/** Returns a rejected promise. */
 export function broken(error: Error): Promise<void> {
   const rejected = Promise.reject(error);
-  // Nobody may wait for it yet.
+  // Avoids an unhandled rejection before the promise is awaited.
   rejected.catch(() => undefined);
   return rejected;
 }

@@ -1,5 +1,5 @@
-// One node over a real disk, and a test in the part of its leader: what it sends is recorded, what it
-// hears is written out.
+// A single node with a real disk. The test acts as its leader: it supplies the incoming messages and inspects
+// the outgoing ones.
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -28,7 +28,7 @@ export interface Snapshot {
   readonly data: Uint8Array;
 }
 
-/** Of a journal that holds these commands. */
+/** Returns a snapshot of a journal that holds these commands. */
 export function snapshotOf(index: number, commands: readonly string[]): Snapshot {
   const data = Buffer.from(commands.map((text) => `${text}\n`).join(""));
   const sizeBytes = data.byteLength;
@@ -49,14 +49,14 @@ export class LoneFollower {
     sent((messages) => this.sent.push(...messages));
   }
 
-  /** A follower that never hears a tick; stopped, and its disk removed, at the test's end. */
+  /** Starts a follower that never ticks. It is stopped and its folder is removed when the test finishes. */
   static async start(membership: Membership = MEMBERSHIP): Promise<LoneFollower> {
     const folder = await mkdtemp(path.join(tmpdir(), "raft-node-"));
     onTestFinished(() => rm(folder, { recursive: true, force: true }));
     return LoneFollower.#open(folder, membership);
   }
 
-  /** Stops it, and starts it again from its disk. */
+  /** Stops the follower and restarts it from its disk. */
   async restart(): Promise<LoneFollower> {
     await this.stop();
     return LoneFollower.#open(this.folder, MEMBERSHIP);
@@ -67,13 +67,12 @@ export class LoneFollower {
     await this.storage.close();
   }
 
-  /** The leader is alive. */
   hearHeartbeat(): void {
     const heartbeat = { kind: "heartbeat", commit: logIndex(0), readRound: 0 } as const;
     this.node.receive([{ ...ENVELOPE, ...heartbeat }]);
   }
 
-  /** The leader appends the entries behind the one before them, and has committed them. */
+  /** Delivers an append request that also commits the entries. */
   hearEntries(entries: readonly Entry[]): void {
     const prevIndex = (entries[0]?.index ?? 1) - 1;
     const prevLogTerm = term(prevIndex === 0 ? 0 : 1);
@@ -91,13 +90,13 @@ export class LoneFollower {
     this.node.receive([{ ...ENVELOPE, ...answer }]);
   }
 
-  /** A part of a snapshot, to its end where none is named. */
+  /** Delivers a snapshot chunk, by default the whole snapshot. */
   hearSnapshot({ meta, data }: Snapshot, from = 0, to = data.byteLength): void {
     const chunk = { offset: from, data: data.subarray(from, to), done: to === data.byteLength };
     this.node.receive([{ ...ENVELOPE, kind: "snapshot-chunk", meta, ...chunk }]);
   }
 
-  /** The first message of a kind that it has sent, once it has. */
+  /** Waits for the first sent message of the given kind. */
   untilSent<Kind extends Message["kind"]>(kind: Kind): Promise<Extract<Message, { kind: Kind }>> {
     return vi.waitUntil(() =>
       this.sent.find((message): message is Extract<Message, { kind: Kind }> => {
@@ -118,7 +117,7 @@ export class LoneFollower {
       log: storage,
       transport: { send: (messages) => listeners.forEach((take) => take(messages)) },
       stateMachine: machine,
-      // No tick comes: nothing but messages and the disk moves it.
+      // No tick fires, so only messages and disk writes drive the node.
       tickMs: 1_000_000,
       onFatal: (error) => {
         throw error;

@@ -1,5 +1,5 @@
-// A cluster that takes snapshots, lets its log go, and lives off both: after restarts, and for
-// servers that lack what the log no longer has.
+// Tests snapshots and log compaction in a cluster, including restarts and followers that need compacted
+// entries.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { type LogIndex, logIndex, nodeId } from "../../src/raft/index.js";
 import { InMemoryCluster, type Server } from "./in-memory-cluster.js";
@@ -30,10 +30,10 @@ afterEach(async () => {
   expect(fatal).toEqual([]);
 });
 
-/** What is held up; a failed test must not leave it so. */
+/** Opens the gates after each test, even a failed one. */
 const held: (() => void)[] = [];
 
-/** Holds something up, and returns how to let it go. */
+/** Passes a closed gate to `wait` and returns the function that opens it. */
 function hold(wait: (closed: Promise<void>) => void): () => void {
   const { closed, open } = gate();
   held.push(open);
@@ -49,11 +49,11 @@ function untilLed(): Promise<Server> {
   return vi.waitFor(() => cluster.leader(), WAIT_LIMIT);
 }
 
-/** What was acknowledged, in order. */
+/** Acknowledged commands, in order. */
 const acknowledged: string[] = [];
 beforeEach(() => void acknowledged.splice(0));
 
-/** Commits that many commands, a few at a time. */
+/** Commits `count` commands in small batches. */
 async function load(leader: Server, count: number): Promise<void> {
   for (let done = 0; done < count; done += 20) {
     const commands = Array.from({ length: 20 }, (_, at) => `${acknowledged.length + at}`);
@@ -62,7 +62,7 @@ async function load(leader: Server, count: number): Promise<void> {
   }
 }
 
-/** Goes on until the leader's log no longer has what `index` needs next. */
+/** Commits commands until the leader has compacted the entry after `index`. */
 async function loadUntilCompactedPast(index: LogIndex): Promise<void> {
   const leader = await untilLed();
   await vi.waitFor(async () => {
@@ -78,7 +78,7 @@ async function untilAllApplied(): Promise<void> {
 }
 
 describe("under load", () => {
-  test("every server takes snapshots and keeps no more of the log than it was told", async () => {
+  test("every server takes snapshots and compacts its log as configured", async () => {
     await load(await untilLed(), 2_000);
 
     await untilAllApplied();
@@ -91,7 +91,7 @@ describe("under load", () => {
     }, WAIT_LIMIT);
   });
 
-  test("all start again from snapshot and log, and nothing that was acknowledged is missing", async () => {
+  test("all servers restart from snapshot and log without losing acknowledged commands", async () => {
     await load(await untilLed(), 1_000);
     await vi.waitUntil(() => servers().every(({ node }) => node.snapshotIndex > 0), WAIT_LIMIT);
     const ids = servers().map(({ id }) => id);
@@ -107,7 +107,7 @@ describe("under load", () => {
     }
   });
 
-  test("a server that comes back late is caught up by a snapshot while the leader serves", async () => {
+  test("a lagging server catches up from a snapshot while the leader keeps committing", async () => {
     await untilLed();
     const late = cluster.follower();
     const lastOfLate = late.node.lastIndex;
@@ -121,7 +121,7 @@ describe("under load", () => {
     expect(back.machine.restored.at(-1)).toBeGreaterThan(lastOfLate);
   });
 
-  test("a server that joins with an empty disk gets a snapshot, and votes thereafter", async () => {
+  test("a server that joins with an empty disk gets a snapshot and becomes a voter", async () => {
     await loadUntilCompactedPast(logIndex(1));
     const leader = await untilLed();
     const id = nodeId("d");
@@ -142,7 +142,7 @@ describe("under load", () => {
 });
 
 describe("while a state machine restores its snapshot", () => {
-  /** A follower that was started again, and whose restore does not get on until it is let. */
+  /** Restarts a follower whose restore blocks until `letGo` is called. */
   async function restartHeldUp(): Promise<{ readonly server: Server; readonly letGo: () => void }> {
     await load(await untilLed(), 500);
     const { id, node } = cluster.follower();
@@ -155,21 +155,21 @@ describe("while a state machine restores its snapshot", () => {
     return { server, letGo };
   }
 
-  test("the server votes and acknowledges: the others need no third one", async () => {
+  test("the server votes and acknowledges, so it counts towards a quorum", async () => {
     const { server, letGo } = await restartHeldUp();
     const before = await untilLed();
 
-    // when the leader goes: its successor needs the vote, and then every acknowledgement
+    // when the leader stops, so that its successor needs this server's vote and acknowledgements
     await cluster.stopServer(before.id);
     const after = await vi.waitFor(() => {
       const leader = cluster.leader();
-      // It may be elected itself, and hands over then.
+      // The restoring server may win the election, and then transfers leadership.
       expect(leader.id).not.toBe(server.id);
       return leader;
     }, WAIT_LIMIT);
     await load(after, 200);
 
-    // then all of that was done while nothing could be applied there
+    // then it did all of that without applying anything
     expect(server.machine.restoresBegun).toBe(1);
     expect(server.node.appliedIndex).toBe(0);
     letGo();
@@ -177,7 +177,7 @@ describe("while a state machine restores its snapshot", () => {
     await untilAllApplied();
   });
 
-  test("a read there waits for it", async () => {
+  test("a read on that server waits for the restore", async () => {
     const { server, letGo } = await restartHeldUp();
     const { node, machine } = server;
     await node.whenLed();
@@ -193,7 +193,7 @@ describe("while a state machine restores its snapshot", () => {
 });
 
 describe("while a snapshot is taken", () => {
-  test("commits go on, and it is one of the moment at which it was begun", async () => {
+  test("commits continue, and the snapshot reflects the index at which it started", async () => {
     const leader = await untilLed();
     await load(leader, 100);
     const letGo = hold((closed) => void (leader.machine.snapshotGate = closed));
@@ -211,7 +211,7 @@ describe("while a snapshot is taken", () => {
     await untilAllApplied();
   });
 
-  test("it is given up where the node stops", async () => {
+  test("it is abandoned if the node stops", async () => {
     const leader = await untilLed();
     const { machine } = leader;
     await load(leader, EVERY_ENTRIES - 40);
@@ -229,7 +229,7 @@ describe("while a snapshot is taken", () => {
 });
 
 describe("a state machine", () => {
-  test("that cannot give a snapshot is asked again, and commits go on", async () => {
+  test("that cannot take a snapshot is retried, and commits continue", async () => {
     const leader = await untilLed();
     const failure = new Error("the store does not answer");
     leader.machine.snapshotFailure = failure;
@@ -244,7 +244,7 @@ describe("a state machine", () => {
     expect(snapshotFailures).toContain(failure);
   });
 
-  test("that fails while its snapshot is written harms nothing", async () => {
+  test("that fails while its snapshot is written can take another one", async () => {
     const leader = await untilLed();
     await load(leader, 150);
     const failure = new Error("the store went away");
@@ -259,7 +259,7 @@ describe("a state machine", () => {
     expect(leader.node.snapshotIndex).toBeGreaterThan(150);
   });
 
-  test("may give a snapshot that lies behind: the log goes on from there at a start", async () => {
+  test("may return an older snapshot, after which a restart replays the log", async () => {
     const leader = await untilLed();
     leader.machine.snapshotLag = 30;
     await load(leader, 100);
@@ -274,7 +274,7 @@ describe("a state machine", () => {
     expect(restarted.machine.restored).toEqual([taken?.index]);
   });
 
-  test("says from where on its owner needs the log, whatever snapshots there are", async () => {
+  test("can limit compaction, regardless of snapshots", async () => {
     const leader = await untilLed();
     leader.machine.compactThrough = logIndex(100);
 

@@ -1,5 +1,5 @@
-// What a node promises, a vote or an acknowledgement, leaves once it is on disk and not before; the rest
-// does not wait for that.
+// Tests that votes and acknowledgements are sent only after they are persisted, and that other messages do not
+// wait for the disk.
 import { expect, test, vi } from "vitest";
 import { logIndex, type Message, nodeId, term } from "../../src/raft/index.js";
 import { gate } from "./journal-machine.js";

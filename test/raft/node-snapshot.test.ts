@@ -1,11 +1,11 @@
-// A node that takes a snapshot in, chunk by chunk, and what waits for its index meanwhile.
+// Tests how a node receives a snapshot in chunks, and the reads and entries that wait for it.
 import { expect, test, vi } from "vitest";
 import { emptyMembership, type Entry, logIndex, nodeId, term } from "../../src/raft/index.js";
 import { encodeMembership } from "../../src/raft/core/index.js";
 import { gate } from "./journal-machine.js";
 import { LoneFollower, type Snapshot, snapshotOf } from "./lone-follower.js";
 
-/** Takes more than one chunk to send, and to read. */
+/** Returns a snapshot that takes several chunks to send and to read. */
 function largeSnapshot(index: number, word: string): Snapshot {
   return snapshotOf(
     index,
@@ -17,23 +17,23 @@ function command(index: number, text: string): Entry {
   return { index: logIndex(index), term: term(1), kind: "command", data: Buffer.from(text) };
 }
 
-test("a read is answered by the snapshot that reaches its index", async () => {
-  // given a follower whose read has its index, and waits for it to be applied
+test("a read completes when a snapshot reaches its index", async () => {
+  // given a follower that waits for a read index to be applied
   const follower = await LoneFollower.start();
   follower.hearHeartbeat();
   const read = follower.node.readIndex();
   const { requestId } = await follower.untilSent("read-index-request");
   follower.hearReadIndex(requestId, 10);
 
-  // when a snapshot at that index comes in
+  // when a snapshot at that index arrives
   follower.hearSnapshot(snapshotOf(10, ["one", "two"]));
 
-  // then the read is answered
+  // then the read completes
   expect(await read).toBe(10);
   expect(follower.machine.applied).toEqual(["one", "two"]);
 });
 
-test("entries behind a snapshot are acknowledged while it is restored, and applied after it", async () => {
+test("entries after a snapshot are acknowledged during the restore and applied afterwards", async () => {
   const follower = await LoneFollower.start();
   const { closed, open } = gate();
   follower.machine.restoreGate = closed;
@@ -50,7 +50,7 @@ test("entries behind a snapshot are acknowledged while it is restored, and appli
   expect(follower.machine.applied).toEqual(["one", "two", "three"]);
 });
 
-test("a snapshot that comes in while another one is read takes its place", async () => {
+test("a newer snapshot replaces one that is being restored", async () => {
   // given a restore that has read a part of its snapshot
   const follower = await LoneFollower.start();
   const { closed, open } = gate();
@@ -58,7 +58,7 @@ test("a snapshot that comes in while another one is read takes its place", async
   follower.hearSnapshot(largeSnapshot(10, "old"));
   await vi.waitUntil(() => follower.machine.restoresBegun === 1);
 
-  // when entries, and a snapshot that covers them, come in before it goes on
+  // when entries, and a snapshot that covers them, arrive before it continues
   follower.hearEntries([command(11, "covered")]);
   follower.hearSnapshot(snapshotOf(20, ["new"]));
   await vi.waitUntil(() => follower.node.snapshotIndex === 20);
@@ -70,7 +70,7 @@ test("a snapshot that comes in while another one is read takes its place", async
   expect(follower.machine.applied).toEqual(["new"]);
 });
 
-test("a transfer that a restart of the receiver breaks off begins again at its first byte", async () => {
+test("a transfer starts again from offset 0 if the receiver restarts", async () => {
   // given a receiver that had a part of the snapshot
   const snapshot = largeSnapshot(10, "state");
   const half = snapshot.data.byteLength / 2;
@@ -82,10 +82,10 @@ test("a transfer that a restart of the receiver breaks off begins again at its f
   });
   const after = await before.restart();
 
-  // when the leader goes on where it was
+  // when the leader continues from its last offset
   after.hearSnapshot(snapshot, half);
 
-  // then it is told to begin again, and the whole arrives
+  // then the receiver asks for offset 0, and the whole snapshot arrives
   expect((await after.untilSent("snapshot-response")).result).toEqual({
     kind: "progress",
     nextOffset: 0,
@@ -101,7 +101,7 @@ test("a transfer that a restart of the receiver breaks off begins again at its f
   expect(after.machine.applied).toHaveLength(40_000);
 });
 
-test("a received snapshot is what the node starts from the next time", async () => {
+test("a node restarts from a received snapshot", async () => {
   const before = await LoneFollower.start();
   before.hearSnapshot(snapshotOf(10, ["one"]));
   await vi.waitUntil(() => before.node.appliedIndex === 10);
@@ -115,25 +115,25 @@ test("a received snapshot is what the node starts from the next time", async () 
   expect(after.storage.lastIndex()).toBe(11);
 });
 
-test("no snapshot is taken before a server that joined knows its configuration", async () => {
-  // given a server that joins, and a log that begins before it did
+test("a joining server takes no snapshot until it knows its configuration", async () => {
+  // given a joining server whose log has no configuration yet
   const follower = await LoneFollower.start(emptyMembership);
   follower.hearEntries([command(1, "one"), command(2, "two")]);
   await vi.waitUntil(() => follower.node.appliedIndex === 2);
   expect(await follower.node.takeSnapshot()).toBeUndefined();
 
-  // when the log tells the configuration
+  // when a membership entry arrives
   const voters = [{ id: nodeId("b"), address: "host-b:1" }];
   const data = encodeMembership({ ...emptyMembership, voters });
   follower.hearEntries([{ index: logIndex(3), term: term(1), kind: "membership", data }]);
   await vi.waitUntil(() => follower.node.appliedIndex === 3);
 
-  // then the snapshot names it
+  // then the snapshot includes it
   expect(await follower.node.takeSnapshot()).toMatchObject({ index: 3, membership: { voters } });
   expect(follower.node.membershipAt(logIndex(3))?.voters).toEqual(voters);
 });
 
-test("a snapshot that does not match its checksum is refused, and the log stays", async () => {
+test("a snapshot with a wrong checksum is rejected, and the log is kept", async () => {
   const follower = await LoneFollower.start();
   follower.hearEntries([command(1, "one")]);
   await follower.untilSent("append-response");

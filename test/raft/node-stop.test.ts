@@ -1,4 +1,4 @@
-// What waits for a node when it stops, and what is asked of it later: all of it is told so.
+// Tests that a stopped node rejects both pending and later calls.
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { NodeStopped, nodeId, ProposalRefused } from "../../src/raft/index.js";
 import { InMemoryCluster, type Server } from "./in-memory-cluster.js";
@@ -11,13 +11,13 @@ let leader: Server;
 beforeEach(async () => {
   cluster = await InMemoryCluster.start();
   leader = await vi.waitFor(() => cluster.leader(), { timeout: 20_000, interval: 10 });
-  // Before that it refuses changes of the membership.
+  // A leader rejects membership changes until it has committed an entry in its term.
   await leader.node.commit(COMMAND);
 });
 
 afterEach(() => cluster.stop());
 
-test("what waits when the node stops is rejected", async () => {
+test("pending calls are rejected when the node stops", async () => {
   // given a leader whose followers are gone
   const followers = [...cluster.servers.keys()].filter((id) => id !== leader.id);
   const gone = followers.map((id) => cluster.stopServer(id));
@@ -41,7 +41,7 @@ test("what waits when the node stops is rejected", async () => {
   }
 });
 
-test("what is asked of a node that has stopped is refused", async () => {
+test("a stopped node rejects new calls", async () => {
   const { node } = leader;
   await node.stop();
 
@@ -54,14 +54,14 @@ test("what is asked of a node that has stopped is refused", async () => {
   expect(node.propose(COMMAND)).toMatchObject({ kind: "refused", reason: "stopped" });
 });
 
-test("a follower refuses a commit and names the leader", async () => {
+test("a follower rejects a commit and names the leader", async () => {
   const refusal = cluster.follower().node.commit(COMMAND);
 
   await expect(refusal).rejects.toThrow(ProposalRefused);
   await expect(refusal).rejects.toMatchObject({ reason: "not-leader", leader: leader.id });
 });
 
-test("whoever waits for a leader is told who it is, and a transfer who the next one is", async () => {
+test("whenLed returns the leader, and transferLeadership returns the new one", async () => {
   const to = cluster.follower();
 
   expect(await to.node.whenLed()).toBe(leader.id);

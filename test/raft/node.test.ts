@@ -1,4 +1,4 @@
-// Raft nodes with a real clock and real disks: the driver keeps the promises of the core.
+// Tests the Raft driver with a real clock and real disks.
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { InMemoryCluster, type Server } from "./in-memory-cluster.js";
 
@@ -30,7 +30,7 @@ async function untilAllApplied(commands: readonly string[]): Promise<void> {
   }, WAIT_LIMIT);
 }
 
-test("three nodes elect a leader and apply what it is given, in one order", async () => {
+test("three nodes elect a leader and apply commands in the same order", async () => {
   const leader = await untilLed();
 
   await propose(leader, "one", "two", "three");
@@ -38,7 +38,7 @@ test("three nodes elect a leader and apply what it is given, in one order", asyn
   await untilAllApplied(["one", "two", "three"]);
 });
 
-test("a follower refuses proposals and names the leader", async () => {
+test("a follower rejects proposals and names the leader", async () => {
   const leader = await untilLed();
   const follower = [...cluster.servers.values()].find(({ id }) => id !== leader.id);
 
@@ -47,7 +47,7 @@ test("a follower refuses proposals and names the leader", async () => {
   expect(proposal).toEqual({ kind: "refused", reason: "not-leader", leader: leader.id });
 });
 
-test("proposals of one moment share a write, and all are told of their commit", async () => {
+test("concurrent proposals share writes, and all commit", async () => {
   const leader = await untilLed();
   await propose(leader, "first");
   const before = leader.writes;
@@ -59,20 +59,20 @@ test("proposals of one moment share a write, and all are told of their commit", 
   await untilAllApplied(["first", ...commands]);
 });
 
-test("the last proposal of a turn is sent before the turn is over", async () => {
+test("a proposal marked as last is sent within the same event loop turn", async () => {
   const leader = await untilLed();
   await propose(leader, "first");
   const before = leader.sent;
 
   leader.node.propose(Buffer.from("second"), true);
-  // No turn of the event loop passes here.
+  // Yields only to microtasks, not to the event loop.
   await Promise.resolve();
 
   expect(leader.sent).toBeGreaterThan(before);
   await untilAllApplied(["first", "second"]);
 });
 
-test("every node comes back from its disk, one after the other, the leader too", async () => {
+test("every node, including the leader, recovers from its disk in a rolling restart", async () => {
   await propose(await untilLed(), "before");
   const commands = ["before"];
   for (const id of [...cluster.servers.keys()]) {
@@ -87,7 +87,7 @@ test("every node comes back from its disk, one after the other, the leader too",
   await untilAllApplied(commands);
 });
 
-test("after all were stopped at once, nothing that was acknowledged is missing", async () => {
+test("no acknowledged command is lost when all nodes restart", async () => {
   const commands = Array.from({ length: 50 }, (_, at) => `command ${at}`);
   await propose(await untilLed(), ...commands);
   const ids = [...cluster.servers.keys()];

@@ -1,11 +1,11 @@
-// The example in the documentation does what it says.
+// Tests the replicated counter example in the documentation.
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { countOnThreeNodes } from "../../docs/examples/replicated-counter.js";
 
-test("the counter of the example is the same on all nodes, and goes on after a restart", async () => {
+test("the example counter is the same on all nodes and survives a restart", async () => {
   const folder = await mkdtemp(path.join(tmpdir(), "counter-"));
   onTestFinished(() => rm(folder, { recursive: true, force: true }));
 

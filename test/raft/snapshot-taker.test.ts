@@ -1,4 +1,4 @@
-// When a snapshot is due, and what may put it off.
+// Tests when a snapshot is due and when it is deferred.
 import { beforeEach, expect, test } from "vitest";
 import { type DurableLog, emptyMembership, logIndex, nodeId, term } from "../../src/raft/index.js";
 import { SnapshotTaker } from "../../src/raft/snapshot-taker.js";
@@ -66,13 +66,13 @@ function apply(count: number, bytes = 0): void {
   }
 }
 
-/** Ticks, and lets what that began come to its end. */
+/** Ticks and waits for any snapshot that the tick started. */
 async function tick(): Promise<void> {
   taker.tick();
   await taker.settled();
 }
 
-test("one is due after so many entries, and then again", async () => {
+test("a snapshot is taken every everyEntries entries", async () => {
   apply(EVERY_ENTRIES - 1);
   await tick();
   expect(saved).toEqual([]);
@@ -87,7 +87,7 @@ test("one is due after so many entries, and then again", async () => {
   expect(saved).toEqual([10, 20]);
 });
 
-test("one is due after so many bytes", async () => {
+test("a snapshot is taken after everyBytes bytes", async () => {
   apply(2, 500);
 
   await tick();
@@ -95,7 +95,7 @@ test("one is due after so many bytes", async () => {
   expect(saved).toEqual([2]);
 });
 
-test("one that is due waits while the last one is sent to a follower, but not for ever", async () => {
+test("a snapshot is deferred, up to a limit, while the previous one is being sent", async () => {
   isSending = true;
   apply(3 * EVERY_ENTRIES);
   await tick();
@@ -106,7 +106,7 @@ test("one that is due waits while the last one is sent to a follower, but not fo
   expect(saved).toEqual([40]);
 });
 
-test("one that is sent no more lets the next one be taken", async () => {
+test("a deferred snapshot is taken once the transfer finishes", async () => {
   isSending = true;
   apply(EVERY_ENTRIES);
   await tick();
@@ -117,7 +117,7 @@ test("one that is sent no more lets the next one be taken", async () => {
   expect(saved).toEqual([10]);
 });
 
-test("two that ask at once get the same one", async () => {
+test("concurrent requests share one snapshot", async () => {
   apply(3);
 
   const [one, other] = await Promise.all([taker.take(), taker.take()]);

@@ -3,16 +3,16 @@ import { expect, test } from "vitest";
 import { TickClock } from "../../src/raft/tick-clock.js";
 
 const TICK_MS = 50;
-/** Of the sum of fractions. */
+/** Tolerance for floating-point error. */
 const ROUNDING_MS = 0.001;
 
-test("a timer that fires late brings the ticks that it missed, and keeps the fraction", () => {
+test("a late timer yields the missed ticks and carries over the remainder", () => {
   const clock = new TickClock(TICK_MS, 0);
   const passed = [50, 100, 175, 250, 1_000].map((nowMs) => clock.passed(nowMs));
   expect(passed).toEqual([1, 1, 1, 2, 15]);
 });
 
-test("a timer that fires a little early brings a tick all the same", () => {
+test("a slightly early timer still yields a tick", () => {
   const clock = new TickClock(TICK_MS, 0);
   expect(clock.passed(49)).toBe(1);
   expect(clock.passed(100)).toBe(1);

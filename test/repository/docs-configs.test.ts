@@ -24,7 +24,7 @@ interface Example {
   readonly text: string;
 }
 
-/** The first group of every match on every page. */
+/** Returns the first capture group of every match on every page. */
 function examples(pattern: RegExp): readonly Example[] {
   return pages.flatMap((page) => {
     const content = readFileSync(path.join(packageRoot, page), "utf8");

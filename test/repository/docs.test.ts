@@ -1,4 +1,4 @@
-// The docs name files as they are: a file that is moved or new is moved or told there, too.
+// Tests that the files and links mentioned in the docs exist.
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -6,7 +6,7 @@ import { describe, expect, test } from "vitest";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 
-/** Paths from the root, of every file below a folder. */
+/** Returns the root-relative path of every file under a folder. */
 function filesBelow(folder: string): string[] {
   return readdirSync(path.join(root, folder), { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
@@ -20,10 +20,7 @@ const files = [
 ];
 const pages = ["CONTRIBUTING.md", ...filesBelow("docs").filter((file) => file.endsWith(".md"))];
 
-/**
- * What stands in code quotes on a page and is the name of a file, with as much of its path as is told; a star
- * stands for any part of a name.
- */
+/** Returns the file names and partial paths in a page's code spans. `*` matches any part of a name. */
 function namedOn(page: string): string[] {
   const text = readFileSync(path.join(root, page), "utf8");
   const names = Array.from(
@@ -44,7 +41,7 @@ interface Link {
   readonly heading: string | undefined;
 }
 
-/** Links of a page to files of the project. */
+/** Returns a page's links to files in the repository. */
 function linksOn(page: string): Link[] {
   const text = readFileSync(path.join(root, page), "utf8");
   return Array.from(
@@ -56,7 +53,7 @@ function linksOn(page: string): Link[] {
   );
 }
 
-/** The headings of a page, as links name them. */
+/** Returns the anchors of a page's headings. */
 function headingsOf(page: string): string[] {
   const text = readFileSync(path.join(root, page), "utf8");
   return Array.from(text.matchAll(/^#+ (.+)$/gm), ([, heading = ""]) =>
@@ -68,13 +65,13 @@ function headingsOf(page: string): string[] {
 }
 
 describe("the docs", () => {
-  test.each(pages)("%s names files that are there", (page) => {
+  test.each(pages)("%s mentions only files that exist", (page) => {
     const isThere = (name: string) => files.some((file) => isNamed(file, name));
 
     expect(namedOn(page).filter((name) => !isThere(name))).toEqual([]);
   });
 
-  test.each(["README.md", ...pages])("%s links to what is there", (page) => {
+  test.each(["README.md", ...pages])("%s has no broken links", (page) => {
     const dead = linksOn(page).filter(({ file, heading }) => {
       if (!existsSync(path.join(root, file))) return true;
       return heading !== undefined && !headingsOf(file).includes(heading);

@@ -1,4 +1,4 @@
-// What a reader may count on in every file, where the linter does not look.
+// Tests file conventions that the linter does not check.
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -26,11 +26,11 @@ const isComment = (line: string) => /^\s*(\/\/|\/\*|\*|--)/.test(line);
 const names = (files: readonly SourceFile[]) => files.map((file) => file.name);
 
 describe("every file", () => {
-  test("there are files to look at", () => {
+  test("the scan finds files", () => {
     expect(code.length).toBeGreaterThan(100);
   });
 
-  test("begins with a comment that states its duty, where its name and tests do not", () => {
+  test("starts with a header comment, unless it is a test", () => {
     const told = code.filter((file) => !file.name.endsWith(".test.ts"));
     const silent = [...told, ...scripts].filter((file) => {
       const [first = "", second = ""] = lines(file);
@@ -40,14 +40,14 @@ describe("every file", () => {
     expect(names(silent)).toEqual([]);
   });
 
-  test("leaves hooks to the files of tests: those that run together load what they share once", () => {
+  test("with top-level hooks is a test file, because shared modules are loaded only once", () => {
     const hook = /^(before|after)(Each|All)\(/m;
     const hooked = code.filter(({ name, text }) => !name.endsWith(".test.ts") && hook.test(text));
 
     expect(names(hooked)).toEqual([]);
   });
 
-  test("has a kebab-case name that says more than utils, helpers or manager", () => {
+  test("has a kebab-case name more specific than utils, helpers or manager", () => {
     const odd = [...code, ...scripts].filter(({ name }) => {
       const base = path.basename(name);
       return (
@@ -67,7 +67,7 @@ describe("every file", () => {
     expect(names(code.filter((file) => mark.test(file.text)))).toEqual([]);
   });
 
-  test("hides what is private at run time, too: #name", () => {
+  test("uses #name instead of the private keyword", () => {
     const word = /^\s*(?!\/\/|\*).*\bprivate (?!constructor\b)(?=[\w ]+[(:?=;])/m;
 
     expect(names(code.filter(({ name, text }) => name.endsWith(".ts") && word.test(text)))).toEqual(

@@ -1,4 +1,4 @@
-// What is made from a source in the repository must be what that source says now.
+// Tests that generated files are up to date with their sources.
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { generatedHash } from "../../src/bootstrap/setup.mjs";
@@ -7,12 +7,12 @@ import { commandsPage, settingsPage } from "../support/reference-pages.js";
 
 const read = (file: string) => readFileSync(new URL(`../../${file}`, import.meta.url), "utf8");
 
-describe("what is generated", () => {
-  test("the code of src/gen is made from proto/ as it is (npm run setup makes it anew)", () => {
+describe("generated files", () => {
+  test("src/gen is up to date with proto/ (npm run setup)", () => {
     expect(read("src/gen/.stamp")).toBe(generatedHash());
   });
 
-  test("the schema of the config file is that of the code (npm run config:schema)", () => {
+  test("the config file schema is up to date (npm run config:schema)", () => {
     expect(JSON.parse(read("docs/cluster.config.schema.json"))).toEqual(
       JSON.parse(JSON.stringify(configJsonSchema())),
     );

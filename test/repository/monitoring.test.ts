@@ -1,4 +1,4 @@
-// What deploy/ has for Prometheus and Grafana: it is right by their own tools, and asks for metrics that there are.
+// Tests that the Prometheus and Grafana files in deploy/ are valid and use only documented metrics.
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -13,7 +13,7 @@ const rules = read("deploy/prometheus/taskmesh.rules.yml");
 const dashboard = read("deploy/grafana/taskmesh.json");
 const scaling = read("deploy/kubernetes/workers/scaling.yaml");
 
-/** Every query of the dashboard, its variables filled in. */
+/** Returns every dashboard query with its variables substituted. */
 function queries(): string[] {
   return Array.from(dashboard.matchAll(/"expr": ("(?:[^"\\]|\\.)*")/g), ([, text = ""]) =>
     (JSON.parse(text) as string)
@@ -24,7 +24,7 @@ function queries(): string[] {
 }
 
 describe("the alerts and the dashboard", () => {
-  test("ask for metrics that docs/operations/monitoring.md has", () => {
+  test("use only metrics listed in docs/operations/monitoring.md", () => {
     const page = read("docs/operations/monitoring.md");
     const asked = [rules, dashboard, scaling].flatMap(
       (text) => text.match(/\btaskmesh_\w+/g) ?? [],
@@ -44,7 +44,7 @@ describe("the alerts and the dashboard", () => {
   });
 });
 
-/** By which workers are scaled. */
+/** Returns the query that autoscales workers. */
 function scalingQuery(): string {
   const { spec } = parse(scaling) as {
     readonly spec: {
@@ -74,12 +74,12 @@ describe("promtool", () => {
     ]);
   });
 
-  test("accepts the configuration of compose.yaml, whose rules lie elsewhere there", async (context) => {
+  test("accepts the syntax of the configuration for compose.yaml", async (context) => {
     const file = path.join(root, "deploy/compose/prometheus.yml");
     await promtool(context, ["check", "config", "--syntax-only", file]);
   });
 
-  test("runs the tests of the alerts", async (context) => {
+  test("passes the alert tests", async (context) => {
     await promtool(context, [
       "test",
       "rules",
@@ -87,7 +87,7 @@ describe("promtool", () => {
     ]);
   });
 
-  /** Has it read a file with these contents. */
+  /** Runs promtool on a temporary file with these contents. */
   async function promtoolWith(
     context: TestContext,
     args: readonly string[],
@@ -95,7 +95,7 @@ describe("promtool", () => {
   ): Promise<void> {
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-queries-"));
     const file = path.join(folder, "queries.json");
-    // YAML has JSON in it.
+    // JSON is valid YAML.
     writeFileSync(file, JSON.stringify(contents));
     try {
       await promtool(context, [...args, file]);
@@ -110,7 +110,7 @@ describe("promtool", () => {
     await promtoolWith(context, ["check", "rules"], { groups });
   });
 
-  test("finds how many workers a queue needs, none for an empty one, and nothing without Redis", async (context) => {
+  test("evaluates the scaling query to the backlog, 0 for an empty queue and no value without Redis", async (context) => {
     const series = (queue: string, state: string, values: string) => ({
       series: `taskmesh_tasks{queue="${queue}", state="${state}", instance="n1"}`,
       values,

@@ -1,4 +1,4 @@
-// The packages that taskmesh stands on: each is there on purpose, and each is used.
+// Tests that every dependency is intentional and used.
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -6,7 +6,7 @@ import { describe, expect, test } from "vitest";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 
-/** What the project is promised to be built on. */
+/** The packages that the project is required to use. */
 const FIXED = [
   "@grpc/grpc-js",
   "@grpc/proto-loader",
@@ -26,9 +26,9 @@ const description = JSON.parse(
   readFileSync(path.join(root, "package.json"), "utf8"),
 ) as PackageJson;
 
-/** Of the packages that ship; all of them let everybody use, change and pass on. */
+/** Permissive licences that are allowed for production dependencies. */
 const LICENSES = ["0BSD", "Apache-2.0", "BlueOak-1.0.0", "BSD-3-Clause", "ISC", "MIT"];
-/** They only print something, or build what is there already: nothing is missing where they do not run. */
+/** Their install scripts only print a message or build what is already prebuilt, so they are safe to skip. */
 const NEEDLESS_SCRIPTS = [
   "node_modules/@bufbuild/buf",
   "node_modules/msgpackr-extract",
@@ -58,7 +58,7 @@ function textOf(folders: readonly string[]): string {
 }
 
 describe("packages", () => {
-  test("the fixed ones are there", () => {
+  test("the required ones are present", () => {
     const { dependencies, devDependencies } = description;
 
     expect(Object.keys({ ...dependencies, ...devDependencies })).toEqual(
@@ -76,7 +76,7 @@ describe("packages", () => {
     expect(versions.filter(([, version]) => !pinned.test(version))).toEqual([]);
   });
 
-  test("every one that ships is imported", () => {
+  test("every production dependency is imported", () => {
     const text = textOf(["src"]);
     const unused = Object.keys(description.dependencies).filter(
       (name) => !new RegExp(`(from|import\\(|import|require\\() ?"${name}(/[^"]*)?"`).test(text),
@@ -86,19 +86,19 @@ describe("packages", () => {
     expect(unused).toEqual(["light-my-request"]);
   });
 
-  test("every one is known by the hash of its content", () => {
+  test("every one has an integrity hash", () => {
     const unknown = locked.filter(([, { integrity = "" }]) => !integrity.startsWith("sha512-"));
 
     expect(unknown).toEqual([]);
   });
 
-  test("none runs a script of its own when it is installed, or needs to", () => {
+  test("none needs an install script", () => {
     const places = locked.filter(([, { hasInstallScript }]) => hasInstallScript === true);
 
     expect(places.map(([place]) => place)).toEqual(NEEDLESS_SCRIPTS);
   });
 
-  test("those that ship have licences that are known", () => {
+  test("production dependencies have allowed licences", () => {
     const odd = locked.filter(([, { dev, license = "none" }]) => {
       const parts = license.replace(/[()]/g, "").split(/ AND | OR /);
       return dev !== true && !parts.every((part) => LICENSES.includes(part));

@@ -63,7 +63,7 @@ test.for([
   expect(await call(link.port, up)).toBe(status.OK);
 });
 
-test("a call fails before its deadline if the peer falls silent", async () => {
+test("a call fails before its deadline if the peer stops responding", async () => {
   const sockets: Socket[] = [];
   const port = await serve(() => {
     for (const socket of sockets) socket.unpipe();

@@ -1,5 +1,5 @@
-// A server's state machine and what is done with it: entries are applied in order, perhaps a while
-// after they were handed out, received snapshots take its place, and own ones are taken of it.
+// Drives a simulated server's state machine. It applies entries in order, optionally after a delay, restores
+// received snapshots and takes local ones.
 import type { Entry, LogIndex, NodeId, SnapshotMeta } from "../../src/raft/core/index.js";
 import type { Disk } from "./disk.js";
 import type { EventQueue, TimeUs } from "./event-queue.js";
@@ -12,16 +12,16 @@ import { Violation } from "./violation.js";
 
 export interface ApplierSettings {
   readonly meanApplyUs: TimeUs;
-  /** A snapshot is taken after that many entries. */
+  /** Number of entries between snapshots. */
   readonly snapshotEvery: number;
   readonly snapshotPaddingBytes: number;
-  /** Entries kept in front of a snapshot for followers that are a little behind. */
+  /** Entries kept before a snapshot for followers that lag slightly. */
   readonly keepEntries: number;
   /** The state machine survives a crash, as one that lives in another process does. */
   readonly isMachineDurable: boolean;
 }
 
-/** What the applier asks and tells of a core. */
+/** The part of the core that the applier uses. */
 interface AppliedCore {
   applied(index: LogIndex): void;
   membershipAt(index: LogIndex): SnapshotMeta["membership"] | undefined;
@@ -41,9 +41,9 @@ export class Applier {
   readonly #open: OpenRequests;
   readonly #world: World;
   readonly #input: (use: (core: AppliedCore) => void) => void;
-  /** Mean time from handing out to applying; 0 for at once. */
+  /** Mean delay between delivering and applying an entry. 0 applies immediately. */
   meanApplyUs: TimeUs;
-  /** False for a node that is to keep its whole log from now on. */
+  /** If false, the node keeps its whole log. */
   takesSnapshots = true;
   #machine = new StateMachine();
   #snapshotIndex = 0;
@@ -57,7 +57,7 @@ export class Applier {
     prng: Prng,
     open: OpenRequests,
     world: World,
-    /** Runs something as an input of the node, if it is up. */
+    /** Runs a function as an input to the node, if the node is up. */
     input: (use: (core: AppliedCore) => void) => void,
   ) {
     this.#id = id;
@@ -74,7 +74,7 @@ export class Applier {
     return this.#machine;
   }
 
-  /** The state machine as the node finds it when it starts. */
+  /** Initialises the state machine when the node starts. */
   start(): void {
     const snapshot = this.#disk.snapshot();
     if (!this.#settings.isMachineDurable || this.#machine.appliedIndex < (snapshot?.index ?? 0)) {
@@ -91,9 +91,9 @@ export class Applier {
     this.#queue = [];
   }
 
-  /** A snapshot on disk takes the place of the state machine. */
+  /** Replaces the state machine with a snapshot from disk. */
   restore(core: AppliedCore, meta: SnapshotMeta): void {
-    // Read at once: a later one may have taken its place on disk when its turn comes.
+    // Read immediately, because a later snapshot may replace it on disk before the queued task runs.
     const data = this.#disk.snapshotData(meta);
     this.#enqueue(core, (then) => {
       this.#machine = StateMachine.restore(data);
@@ -150,7 +150,7 @@ export class Applier {
     if (membership === undefined) {
       throw new Violation("driver contract", `${this.#id}: no membership at applied ${index}`);
     }
-    // A server that joined knows no configuration before the first that its log holds.
+    // A joining server has no configuration before the first one in its log.
     if (membership.voters.length === 0) return;
     const data = this.#machine.serialize(this.#settings.snapshotPaddingBytes);
     const meta = { index, term, membership, sizeBytes: data.length, checksum: checksum(data) };

@@ -1,4 +1,4 @@
-// Cores with one bug each, built around the real one: what the checkers must be able to find.
+// Wraps the real core with one bug at a time, to verify that the checkers detect it.
 import {
   type HardState,
   type LogIndex,
@@ -15,7 +15,7 @@ export interface BrokenCore {
   /** Completes "a core that ...". */
   readonly does: string;
   readonly createCore: CoreFactory;
-  /** What it may be convicted of; which comes first depends on the seed. */
+  /** Rules that it may violate. Which one is violated first depends on the seed. */
   readonly breaks: readonly Rule[];
 }
 

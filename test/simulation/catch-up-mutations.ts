@@ -1,4 +1,4 @@
-// Deliberate bugs in the catch-up of a candidate from a voter that refuses it.
+// Deliberate bugs in how a candidate catches up from a voter that denied its vote.
 import { type Mutation, mutation } from "./mutation.js";
 
 export const CATCH_UP_MUTATIONS: readonly Mutation[] = [

@@ -1,5 +1,5 @@
-// The checkers must be able to fail: each broken core is caught within a few seeds, by name, and the
-// real core is not, on the same seed.
+// Tests that the checkers can fail. Each broken core violates an expected rule within a few seeds, and the real
+// core passes the same seed.
 import { describe, expect, it } from "vitest";
 import { BROKEN_CORES, type BrokenCore } from "./broken-cores.js";
 import { simulate, type SimulationResult } from "./simulation.js";

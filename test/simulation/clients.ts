@@ -1,5 +1,5 @@
-// Load: clients that write unique values to registers and read them through any node, give up when
-// an answer takes too long, and note what they saw.
+// Simulated clients that write unique values to registers and read them through any node. They time out on slow
+// responses and record a history.
 import type { Cluster } from "./cluster.js";
 import type { EventQueue } from "./event-queue.js";
 import type { History } from "./history.js";
@@ -38,14 +38,14 @@ export class Clients {
     this.#isStopped = true;
   }
 
-  /** From now on clients read and write alike, so that each must get some of both through. */
+  /** Switches to an even mix of reads and writes. Each client must then complete both. */
   expectProgress(): void {
     this.#expectsProgress = true;
     this.#readShare = 0.5;
     this.#progress = Array.from({ length: this.#swarm.clients }, () => ({ reads: 0, writes: 0 }));
   }
 
-  /** Every client has got something of both kinds through. */
+  /** Whether every client has completed a read and a write. */
   hasProgressed(): boolean {
     return this.#progress.every(({ reads, writes }) => reads > 0 && writes > 0);
   }
@@ -59,7 +59,7 @@ export class Clients {
   }
 
   #write(client: number): void {
-    // A client asks whoever it believes to lead, and is sometimes wrong.
+    // A client usually contacts the leader, but sometimes another node.
     const node = this.#prng.chance(0.8)
       ? (this.#cluster.leader() ?? this.#anyNode())
       : this.#anyNode();
@@ -142,7 +142,7 @@ export class Clients {
     if (progress !== undefined) progress[kind] += 1;
   }
 
-  /** A server; while progress is expected, not one that was removed. */
+  /** Picks a random server. While progress is expected, removed servers are excluded. */
   #anyNode(): SimNode | undefined {
     const members = this.#expectsProgress ? this.#cluster.members() : [];
     return this.#prng.pick(members.length > 0 ? members : this.#cluster.nodes);

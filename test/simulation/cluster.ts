@@ -1,5 +1,4 @@
-// The servers of a run and the network between them: who exists, who is up, and what it takes to
-// bring everything back to health.
+// Holds the servers of a simulation and their network, and heals them after faults.
 import {
   emptyMembership,
   flawOf,
@@ -61,7 +60,7 @@ export class Cluster {
     return this.#byId.get(id);
   }
 
-  /** Leader of the newest term, if there is one that knows that it leads. */
+  /** Returns the leader with the highest term, if there is one. */
   leader(): SimNode | undefined {
     let newest: SimNode | undefined;
     for (const node of this.#nodes) {
@@ -70,7 +69,10 @@ export class Cluster {
     return newest;
   }
 
-  /** Who is in the leader's configuration and not broken for good; empty without a leader. */
+  /**
+   * Returns the servers in the leader's configuration that are not permanently broken. Empty if there is no
+   * leader.
+   */
   members(): readonly SimNode[] {
     const leader = this.leader();
     if (leader === undefined) return [];
@@ -82,7 +84,7 @@ export class Cluster {
     );
   }
 
-  /** A server that joins: nobody's disk, nobody's name. */
+  /** Adds a server with a new id and an empty disk. */
   addNode(bootstrap: Membership = emptyMembership): SimNode {
     const number = this.#nodes.length + 1;
     const { id } = member(number);
@@ -110,19 +112,19 @@ export class Cluster {
     return node;
   }
 
-  /** Would every configuration in force still have a quorum of sound disks without this node? */
+  /** Whether every active configuration keeps a quorum of intact disks without this node. */
   canLose(id: string): boolean {
     return this.invariants
       .membershipsInForce()
       .every((membership) => this.#isSound(membership, id));
   }
 
-  /** Would this configuration have a quorum of nodes whose disks are sound? */
+  /** Whether this configuration has a quorum of nodes with intact disks. */
   isViable(membership: Membership): boolean {
     return this.#isSound(membership, undefined);
   }
 
-  /** Everything works from now on, but what is broken for good. Down nodes start again. */
+  /** Heals all faults except permanently broken disks, and restarts stopped nodes. */
   heal(): void {
     this.#isHealed = true;
     this.network.conditions = HEALTHY_NETWORK;
@@ -139,7 +141,7 @@ export class Cluster {
     return isQuorum(membership, (id) => sound.has(nodeId(id)));
   }
 
-  /** What the other end gets: chunks of snapshots may be damaged on their way. */
+  /** Returns the message as it is received. Snapshot chunks may be corrupted in transit. */
   #carried(message: Message): Message {
     if (message.kind !== "snapshot-chunk" || this.#isHealed || message.data.length === 0) {
       return message;

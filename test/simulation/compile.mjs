@@ -1,5 +1,5 @@
-// Strips the types off the core, the simulator and the explorer, file by file, so that they run at
-// full speed in a second from a fresh clone. Types are checked elsewhere.
+// Strips types from the core, the simulator and the explorer, file by file, so that they start within a second
+// in a fresh clone and run at full speed. It does not check types.
 import { mkdtempSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
@@ -8,13 +8,13 @@ import ts from "typescript";
 
 const TOP = fileURLToPath(new URL("../..", import.meta.url));
 const FOLDERS = ["src/raft/core", "test/simulation", "test/exploration"];
-/** What else these need. */
+/** Other files that those folders import. */
 const FILES = ["test/support/command-flags.ts"];
 
 /** @param {string} name */
 const isSource = (name) => name.endsWith(".ts") && !name.endsWith(".test.ts");
 
-/** Source files of all that is compiled, relative to the top. */
+/** Returns all files to compile, relative to the repository root. */
 export const sourceFiles = () =>
   FOLDERS.flatMap((folder) =>
     readdirSync(join(TOP, folder), { recursive: true, encoding: "utf8" })
@@ -23,8 +23,8 @@ export const sourceFiles = () =>
   ).concat(FILES);
 
 /**
- * Makes a property `$name` of each private `#name`, and changes nothing else: the explorer copies and
- * compares whole states, which the language keeps from it.
+ * Rewrites each private `#name` to a property `$name`. The explorer copies and compares whole states, which
+ * private fields would prevent.
  *
  * @type {ts.TransformerFactory<ts.SourceFile>}
  */
@@ -38,7 +38,7 @@ const openPrivateNames = (context) => (file) => {
 };
 
 /**
- * JavaScript of one file.
+ * Transpiles one file to JavaScript.
  *
  * @param {string} fileName
  * @param {string} source
@@ -58,8 +58,8 @@ const strip = (fileName, source, isOpen) =>
   }).outputText;
 
 /**
- * Compiles into a new temporary folder and returns its path. `replace` maps a file, relative to the
- * top, to source text that takes the place of its own. With `isOpen`, private names are open to all.
+ * Compiles into a new temporary folder and returns its path. `replace` maps a root-relative file to replacement
+ * source text. With `isOpen`, private names become public.
  *
  * @param {ReadonlyMap<string, string>} replace
  */

@@ -1,9 +1,8 @@
-// A node's disk: what is durable, what a sync is still under way for, and how both go wrong. Writes
-// become durable in order; a crash keeps some prefix of the records that were not synced yet (lost
-// and torn writes); a rotten record is noticed when it is read, never handed out.
+// Simulates a node's disk and its faults. Writes become durable in order. A crash keeps a random prefix of the
+// unsynced records, which models lost and torn writes. A corrupt record is detected on read and never returned.
 //
-// Deliberate limit: the newest record never rots. A log cannot tell a rotten last record from one
-// torn by a crash, and cuts it off; that this can lose an acknowledged entry is known and documented.
+// The newest record is deliberately never corrupted. A log cannot distinguish a corrupt last record from a torn
+// write, and truncates it. That can lose an acknowledged entry, which is a documented limitation.
 import {
   type Entry,
   type HardState,
@@ -25,7 +24,7 @@ export interface DiskConditions {
   readonly meanSyncUs: number;
   readonly slowProbability: number;
   readonly meanSlowSyncUs: number;
-  /** A failed sync stops the node (it is never retried): what was not synced may be lost. */
+  /** A failed sync stops the node and is never retried. Unsynced data may be lost. */
   readonly failProbability: number;
 }
 
@@ -37,7 +36,7 @@ export const HEALTHY_DISK: DiskConditions = {
   failProbability: 0,
 };
 
-/** A record does not match its checksum. The node that reads it must stop for good. */
+/** A record does not match its checksum. The node that reads it must stop permanently. */
 export class StorageCorrupt extends Error {
   override readonly name = "StorageCorrupt";
 }
@@ -56,7 +55,7 @@ interface Pending {
 
 const NO_HARD_STATE: HardState = { term: termOf(0), vote: undefined, commit: logIndex(0) };
 
-/** What the checkers look at: the durable part. */
+/** The durable state that the checkers inspect. */
 export type DurableLog = Pick<
   Disk,
   "hardState" | "firstIndex" | "lastIndex" | "term" | "entries" | "snapshot" | "holds"
@@ -75,7 +74,7 @@ export class Disk implements LogReader {
   #partial: { meta: SnapshotMeta; bytes: number[] } | undefined;
   #rotten = new Set<Entry | Snapshot>();
   #pending: Pending[] = [];
-  /** Counts crashes: a sync that was under way in an earlier life never reports. */
+  /** Counts crashes, so that a sync started before a crash never completes. */
   #life = 0;
 
   constructor(events: EventQueue, prng: Prng) {
@@ -101,7 +100,7 @@ export class Disk implements LogReader {
     this.#partial = undefined;
   }
 
-  /** What a node does before it starts: reads every record. Throws {@link StorageCorrupt}. */
+  /** Verifies every record before the node starts. Throws {@link StorageCorrupt}. */
   check(): void {
     if (this.isRotten()) throw new StorageCorrupt("found when the storage was opened");
   }
@@ -112,7 +111,7 @@ export class Disk implements LogReader {
     return this.#entries.some((entry) => this.#rotten.has(entry));
   }
 
-  /** Flips a bit of a record; false where there is none but the newest. */
+  /** Corrupts a record other than the newest. Returns false if there is none. */
   rot(): boolean {
     const candidates: (Entry | Snapshot)[] = this.#entries.slice(0, -1);
     if (this.#snapshot !== undefined) candidates.push(this.#snapshot);
@@ -121,7 +120,7 @@ export class Disk implements LogReader {
     return victim !== undefined;
   }
 
-  /** A snapshot of this node's own state machine: written aside, synced, renamed. */
+  /** Saves a local snapshot atomically, after a sync delay. */
   saveSnapshot(meta: SnapshotMeta, data: Uint8Array, done: () => void): void {
     const life = this.#life;
     this.#events.after(this.#syncTimeUs(), () => {
@@ -197,7 +196,7 @@ export class Disk implements LogReader {
     return snapshot.data.subarray(offset, offset + maxBytes);
   }
 
-  /** Does this disk hold the committed entry, in its log or under its snapshot? */
+  /** Whether the committed entry is in the log or covered by the snapshot. */
   holds(index: number, term: number): boolean {
     if (index <= (this.#snapshot?.meta.index ?? 0)) return true;
     return this.term(logIndex(index)) === term;
@@ -225,7 +224,7 @@ export class Disk implements LogReader {
     return minSyncUs + this.#prng.exponential(meanSyncUs) + slowUs;
   }
 
-  /** Puts the first records of a write on disk; false where its snapshot is corrupt. */
+  /** Persists the first `records` records of a write. Returns false if its snapshot is corrupt. */
   #put(write: Write, records: number): boolean {
     let left = records;
     if (write.hardState !== undefined) {

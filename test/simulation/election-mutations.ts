@@ -143,7 +143,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
     "const isDeclining = state.takeover.declinesForTicks > 0 || isDiskStanding(state);",
     "const isDeclining = isDiskStanding(state);",
   ),
-  // A leader that is said to be gone.
+  // A leader that is reported as gone.
   mutation(
     "leader-contact.ts",
     "deposes a leader that was said to be gone and lives",
@@ -198,7 +198,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
     "      progress.match >= log.commit &&\n",
     "",
   ),
-  // A disk that stands still.
+  // A stalled disk.
   mutation(
     "leadership-transfer.ts",
     "leads on with a disk that stands still",

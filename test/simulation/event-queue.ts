@@ -1,5 +1,5 @@
-// Virtual time: a binary heap of things that are due. Two events at the same time happen in the
-// order in which they were scheduled, so that nothing depends on the host.
+// Implements virtual time with a binary heap of events. Simultaneous events run in scheduling order, so that a
+// run does not depend on the host.
 
 /** Virtual time since the start of the run, whole microseconds. */
 export type TimeUs = number;
@@ -31,7 +31,7 @@ export class EventQueue {
     return this.#order;
   }
 
-  /** Calls `run` after a virtual delay; a negative delay counts as none. */
+  /** Calls `run` after a virtual delay. A negative delay counts as 0. */
   after(delayUs: number, run: () => void): void {
     const at = this.#now + Math.max(0, Math.floor(delayUs));
     this.#order += 1;
@@ -49,7 +49,7 @@ export class EventQueue {
     heap[place] = event;
   }
 
-  /** Runs the next event if it is due by `until`; false, and time at `until`, where none is. */
+  /** Runs the next event if it is due by `until`. Otherwise advances time to `until` and returns false. */
   runNext(until: TimeUs): boolean {
     const first = this.#heap[0];
     if (first === undefined || first.at > until) {

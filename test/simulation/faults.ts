@@ -1,4 +1,4 @@
-// Brings the faults of a seed over a cluster, each on its own timer, until they are called off.
+// Injects a seed's faults into a cluster, each on its own timer, until `end` is called.
 import type { Cluster } from "./cluster.js";
 import type { EventQueue } from "./event-queue.js";
 import { US_PER_MS } from "./event-queue.js";
@@ -45,7 +45,7 @@ export class Faults {
     }
   }
 
-  /** No more faults, and all links as they should be. */
+  /** Stops injecting faults and restores all links. */
   end(): void {
     this.#isOver = true;
     for (const repair of this.#repairs) repair();
@@ -68,7 +68,7 @@ export class Faults {
   }
 
   #node(): SimNode | undefined {
-    // The leader is where it hurts most.
+    // Prefers the leader, because faults there are the most disruptive.
     return (
       (this.#prng.chance(0.3) ? this.#cluster.leader() : undefined) ??
       this.#prng.pick(this.#cluster.nodes)
@@ -83,7 +83,7 @@ export class Faults {
     if (tellsOthers) this.#tellOthersGone(node);
   }
 
-  /** As where a process has died and its machine refuses to connect; the news may come late. */
+  /** Simulates connections that are refused after a process dies. The reports may be delayed. */
   #tellOthersGone(gone: SimNode): void {
     for (const node of this.#cluster.nodes) {
       if (node === gone) continue;
@@ -111,7 +111,7 @@ export class Faults {
     });
   }
 
-  /** Whole or partial; the leader is often in the first place. */
+  /** Creates a full or partial partition. The leader is often the shape's first node. */
   #partition(forUs: number): void {
     const first = this.#node();
     const others = this.#prng.shuffled(this.#cluster.nodes.filter((node) => node !== first));
@@ -161,14 +161,14 @@ export class Faults {
     });
   }
 
-  /** Only where a quorum of sound disks is left: nothing could bring the cluster back else. */
+  /** Corrupts a record only if a quorum of intact disks remains. Otherwise the cluster could not recover. */
   #rot(): void {
     const node = this.#prng.pick(this.#cluster.nodes);
     if (node === undefined || !this.#cluster.canLose(node.id)) return;
     if (node.disk.rot()) this.#trace.say(node.id, () => "has a rotten record");
   }
 
-  /** Calls that an operator or a transport may make at any time, to no harm. */
+  /** Makes a call that must be safe for an operator or a transport to make at any time. */
   #nudge(): void {
     const node = this.#prng.pick(this.#cluster.nodes);
     const peer = this.#prng.pick(this.#cluster.nodes);

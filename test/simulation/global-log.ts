@@ -1,5 +1,5 @@
-// The log of the whole cluster as the checkers know it: what each (index, term) holds, which of
-// these are committed, and the hash of the state after each. Grows only.
+// The checkers' append-only view of the cluster's log: the content of each (index, term), which entries are
+// committed, and the state hash after each.
 import {
   decodeMembership,
   encodeMembership,
@@ -17,14 +17,14 @@ interface KnownEntry {
   readonly membership: Membership | undefined;
 }
 
-/** Terms of a run stay far below this, so that index and term fit one number. */
+/** A run's terms stay far below this, so index and term can be packed into one number. */
 const MAX_TERMS = 1_000_000;
 
 export class GlobalLog {
   readonly #known = new Map<number, KnownEntry>();
   /** Term of the committed entry at each index; index 0 is before the log. */
   readonly #committedTerms: number[] = [0];
-  /** Term of the leader that was first seen to have each index committed. */
+  /** For each index, the term of the first leader seen to commit it. */
   readonly #committedIn: number[] = [0];
   /** Committed configurations, ascending by index. */
   readonly #memberships: PlacedMembership[];
@@ -43,8 +43,8 @@ export class GlobalLog {
   }
 
   /**
-   * Newest index that was committed in a term before `term`: a leader of `term` must have it, and
-   * by log matching all before it.
+   * Returns the highest index committed in a term before `term`. A leader of `term` must have that entry and,
+   * by log matching, all earlier ones.
    */
   committedBefore(term: number): number {
     let index = this.commit;
@@ -53,8 +53,8 @@ export class GlobalLog {
   }
 
   /**
-   * Log matching (§3.5): an index and a term name one entry with one predecessor, in every log, for
-   * all time. By induction the logs before it are the same. True where the entry is new.
+   * Checks log matching (§3.5): an index and a term identify one entry with one predecessor in every log. By
+   * induction, the preceding logs are identical. Returns true if the entry is new.
    */
   see(entry: Entry, previousTerm: number, where: string): boolean {
     const place = entry.index * MAX_TERMS + entry.term;
@@ -84,7 +84,7 @@ export class GlobalLog {
     return this.#known.get(entry.index * MAX_TERMS + entry.term)?.membership;
   }
 
-  /** Next index is committed, with the entry of this term. */
+  /** Commits the entry of the given term at the next index. */
   commitNext(term: number, inTerm: number): void {
     const index = this.#committedTerms.push(term) - 1;
     this.#committedIn.push(inTerm);
@@ -92,7 +92,7 @@ export class GlobalLog {
     if (membership !== undefined) this.#memberships.push({ index, membership });
   }
 
-  /** State machine safety (§3.6.3): what is applied at an index is what was committed there. */
+  /** Checks state machine safety (§3.6.3): the entry applied at an index is the one committed there. */
   checkCommitted(entry: Entry, where: string): void {
     const committed = this.#committedTerms[entry.index];
     if (committed === undefined) {
@@ -110,7 +110,7 @@ export class GlobalLog {
     this.see(entry, this.#committedTerms[entry.index - 1] ?? 0, where);
   }
 
-  /** The states after the same index are the same, whoever reached them, and how. */
+  /** Checks that all servers have the same state after the same index. */
   checkHash(index: number, hash: number, where: string): void {
     const known = this.#hashes.get(index);
     if (known === undefined) this.#hashes.set(index, hash);
@@ -119,7 +119,7 @@ export class GlobalLog {
     }
   }
 
-  /** A snapshot may hold nothing but what is committed, under the configuration in force then. */
+  /** Checks that a snapshot covers only committed entries and has the configuration at its index. */
   checkSnapshot(meta: SnapshotMeta, where: string): void {
     if (this.#committedTerms[meta.index] !== meta.term) {
       throw new Violation(

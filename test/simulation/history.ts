@@ -1,24 +1,24 @@
-// What clients saw: when each operation on a register was asked for, when it was answered, and with
-// what. Times are places in the one total order of the run, so that no two are equal.
+// Records when each client operation on a register was invoked, when it returned, and its value. Times are
+// positions in a total order, so no two are equal.
 
 export interface Operation {
   readonly kind: "read" | "write";
   readonly key: number;
-  /** Written, or read; `NEVER_WRITTEN` where a read found nothing. */
+  /** The value written or read. `NEVER_WRITTEN` if a read found nothing. */
   readonly value: number;
   readonly invokedAt: number;
-  /** Infinity where the outcome is unknown: it may take effect at any later time, or never. */
+  /** Infinity if the outcome is unknown. The operation may then take effect at any later time, or never. */
   readonly returnedAt: number;
 }
 
 /** Value of a register before its first write. */
 export const NEVER_WRITTEN = 0;
 
-/** An operation that has been asked for and not yet answered. */
+/** An operation that has been invoked and has not returned. */
 export interface PendingOperation {
   readonly kind: "read" | "write";
   readonly key: number;
-  /** What it writes. */
+  /** The value to write. */
   readonly value: number;
   readonly invokedAt: number;
 }
@@ -47,7 +47,9 @@ export class History {
     return this.#invoke("read", key, NEVER_WRITTEN);
   }
 
-  /** It surely happened, between its invocation and now; a read found `value`. */
+  /**
+   * Records that the operation took effect between its invocation and now. For a read, `value` is the result.
+   */
   succeed(pending: PendingOperation, value = pending.value): void {
     this.#open.delete(pending);
     this.#order += 1;
@@ -55,19 +57,19 @@ export class History {
     this.#add({ ...pending, value, returnedAt: this.#order });
   }
 
-  /** It surely did not happen, and never will. */
+  /** Records that the operation did not and will not take effect. */
   fail(pending: PendingOperation): void {
     this.#open.delete(pending);
   }
 
-  /** Nobody knows whether it happened. A read without an answer says nothing and is left out. */
+  /** Records an unknown outcome. A read without a response constrains nothing and is omitted. */
   giveUp(pending: PendingOperation): void {
     this.#open.delete(pending);
     this.#unknown += 1;
     if (pending.kind === "write") this.#add({ ...pending, returnedAt: Infinity });
   }
 
-  /** Histories by key, in the order in which the keys were first used. Ends what is still open. */
+  /** Returns the histories by key, in order of first use. Pending operations get an unknown outcome. */
   end(): readonly (readonly [number, readonly Operation[]])[] {
     for (const pending of [...this.#open]) this.giveUp(pending);
     return [...this.#byKey];

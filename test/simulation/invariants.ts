@@ -1,5 +1,5 @@
-// Raft's safety properties (figure 3.2 and §4), checked as things happen: each check looks only at
-// what the event changed, and relies on what was checked before.
+// Checks Raft's safety properties (figure 3.2 and §4) incrementally. Each check covers only what an event
+// changed, and relies on the earlier checks.
 import {
   type Entry,
   type LogIndex,
@@ -23,7 +23,7 @@ export class Invariants {
   readonly #bootstrap: Membership;
   readonly global: GlobalLog;
   readonly #nodes = new Map<string, Observed>();
-  /** Which node, in which of its lives, leads a term. */
+  /** The leader of each term, and which run of that node it was. */
   readonly #leaders = new Map<number, { readonly id: string; readonly life: number }>();
   readonly #promises = new Promises();
 
@@ -32,7 +32,7 @@ export class Invariants {
     this.global = new GlobalLog(bootstrap);
   }
 
-  /** A node starts, or starts again, with what its disk holds and its state machine has applied. */
+  /** Records that a node starts or restarts with this disk and applied index. */
   started(id: string, disk: DurableLog, bootstrap: Membership, applied: number): void {
     const snapshot = disk.snapshot();
     const first = disk.firstIndex();
@@ -65,8 +65,8 @@ export class Invariants {
   }
 
   /**
-   * The core handed out a batch; its messages are checked as they leave. `status` is the core's
-   * word where the batch shows or relies on a commit index ({@link tellsCommit}).
+   * Checks a Ready batch. Its messages are checked when they are sent. `status` is given if the batch exposes
+   * or relies on a commit index ({@link tellsCommit}).
    */
   handedOut(id: string, ready: Ready, status: RaftStatus | undefined): void {
     const node = this.#node(id);
@@ -85,13 +85,13 @@ export class Invariants {
     }
   }
 
-  /** What a core says of itself between batches. */
+  /** Checks a core's status between batches. */
   told(id: string, status: RaftStatus): void {
     const node = this.#node(id);
     this.#checkStatus(node, status, node.leads);
   }
 
-  /** A message leaves a node: what it promises must be on that node's disk. */
+  /** Checks an outgoing message. Its votes and acknowledgements must be on the sender's disk. */
   leaves(message: Message): void {
     const node = this.#node(message.from);
     this.#promises.given(message, node.disk);
@@ -125,12 +125,12 @@ export class Invariants {
     this.global.checkHash(index, hash, id);
   }
 
-  /** A node takes a snapshot of its own state machine. */
+  /** Checks a snapshot that a node takes of its own state machine. */
   snapshotTaken(id: string, meta: SnapshotMeta): void {
     this.global.checkSnapshot(meta, `${id} takes a snapshot`);
   }
 
-  /** A read index may not miss what was known as committed when the read was asked for (§6.4). */
+  /** Checks that a read index covers everything known to be committed when the read was requested (§6.4). */
   readAnswered(id: string, readIndex: number, commitWhenAsked: number): void {
     if (readIndex < commitWhenAsked) {
       const detail = `${id} read at index ${readIndex}, but ${commitWhenAsked} was already committed`;
@@ -138,12 +138,12 @@ export class Invariants {
     }
   }
 
-  /** Configuration in force in a node's log. */
+  /** Returns the latest configuration in a node's log. */
   membershipOf(id: string): Membership {
     return this.#nodes.get(id)?.log.membership.membership ?? this.#bootstrap;
   }
 
-  /** Every configuration that some node's log has in force. */
+  /** Returns the latest configuration of every node. */
   membershipsInForce(): readonly Membership[] {
     return [...this.#nodes.values()].map((node) => node.log.membership.membership);
   }
@@ -188,7 +188,7 @@ export class Invariants {
     return changes;
   }
 
-  /** Returns the changes of configuration that nobody has seen before. */
+  /** Returns the configuration changes that are seen for the first time. */
   #checkAppend(node: Observed, first: Entry, entries: readonly Entry[]): readonly Change[] {
     const { log } = node;
     const changes: Change[] = [];
@@ -218,7 +218,7 @@ export class Invariants {
     return changes;
   }
 
-  /** §4.1: quorums of a configuration and the next one overlap, and one change goes at a time. */
+  /** §4.1: the quorums of consecutive configurations overlap, and only one change is in progress at a time. */
   #checkChange(current: PlacedMembership, next: Membership): void {
     const change = `${describeMembership(current.membership)} to ${describeMembership(next)}`;
     if (next.voters.length === 0) this.#fail("membership overlap", `${change}: no voters`);
@@ -241,7 +241,7 @@ export class Invariants {
     this.#checkHasCommitted(node, term, this.global.committedBefore(term));
   }
 
-  /** Leader completeness (§3.6.3). What is before `index` follows by log matching. */
+  /** Checks leader completeness (§3.6.3). Entries before `index` follow by log matching. */
   #checkHasCommitted(node: Observed, term: number, index: number): void {
     if (index < node.log.firstIndex) return;
     const committed = this.global.committedTerm(index);
@@ -253,7 +253,7 @@ export class Invariants {
     }
   }
 
-  /** A node lets a commit index show. The leader of `ledTerm` is where the cluster's comes from. */
+  /** Checks a commit index that a node exposes. Only the leader of `ledTerm` may advance the cluster's. */
   #showCommit(node: Observed, commit: number, ledTerm: number): void {
     if (commit <= this.global.commit) return;
     if (ledTerm === 0) {
@@ -269,8 +269,8 @@ export class Invariants {
       const detail = `${leader.id} leads term ${ledTerm} and commits entry ${commit} of term ${term ?? 0}`;
       this.#fail("commit needs a quorum on disk", detail);
     }
-    // A change that this commit is the first to reach decided it, though the log may hold the next one by
-    // now: a joint configuration is left in the very step that commits it (§4.3).
+    // If this commit is the first to reach a configuration, that configuration decided it, even if the log
+    // already holds the next. A leader leaves joint consensus in the same step that commits it (§4.3).
     const reached = leader.log.membershipAt(commit);
     const isFirst = reached !== undefined && reached.index > this.global.commit;
     const { membership } = isFirst ? reached : leader.log.membership;
@@ -298,7 +298,7 @@ export class Invariants {
     node.commit = Math.max(node.commit, meta.index);
   }
 
-  /** A snapshot that fails its check leaves the log as it was, which only the disk knows. */
+  /** A corrupt snapshot leaves the log unchanged, so the shadow log is rebuilt from the disk. */
   snapshotWasCorrupt(id: string, bootstrap: Membership): void {
     const node = this.#node(id);
     const { life, leads, term, vote, commit, handedOut, applied } = node;

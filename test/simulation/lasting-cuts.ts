@@ -1,6 +1,6 @@
-// Links that stay down, as behind a broken switch, in a cluster that is healthy else. While one server
-// reaches a majority both ways, a leader must be elected that stays, whatever the logs lacked before,
-// and terms must not go on growing (Omni-Paxos, EuroSys 2023, section 2).
+// Checks liveness while some links stay down in an otherwise healthy cluster, as with a broken switch. If one
+// server reaches a majority in both directions, a stable leader must be elected however far the logs had
+// diverged, and terms must stop growing (Omni-Paxos, EuroSys 2023, section 2).
 import type { Membership } from "../../src/raft/core/index.js";
 import type { Cluster } from "./cluster.js";
 import { type EventQueue, type TimeUs, US_PER_MS, US_PER_S } from "./event-queue.js";
@@ -12,21 +12,24 @@ import type { Trace } from "./trace.js";
 import { Violation } from "./violation.js";
 
 export interface LastingCuts {
-  /** Partitions before the lasting one, each right after the other: they make the logs differ. */
+  /** Number of consecutive partitions before the lasting one. They make the logs diverge. */
   readonly rounds: number;
   readonly meanRoundUs: TimeUs;
   readonly shape: Extract<Shape, "chain" | "star" | "link"> | "random";
-  /** The star's centre is cut off at first, so that it lacks what the others commit meanwhile. */
+  /** Whether the star's centre is isolated first, so that it misses what the others commit. */
   readonly isOutdated: boolean;
-  /** Of each further link, and of the star's own as far as a majority is left. */
+  /**
+   * Probability that a further link is down. It also applies to the star's own links, as long as a majority
+   * remains.
+   */
   readonly downProbability: number;
 }
 
-/** Everyone has what is compacted anywhere: compaction stops that long before the first partition. */
+/** Compaction stops this long before the first partition, so that every server has all compacted entries. */
 const SETTLE_US = US_PER_S;
-/** Check-quorum and some elections that may collide take 2 s each at the longest timeouts. */
+/** Allows for check-quorum and several split votes, which take 2 s each at the longest timeouts. */
 const MUST_LEAD_WITHIN_US = 40 * US_PER_S;
-/** So long nothing may change; several times the longest election timeout. */
+/** How long the leader and terms must stay unchanged. This is several times the longest election timeout. */
 const MUST_STAY_US = 8 * US_PER_S;
 const CHECK_EVERY_US = 250 * US_PER_MS;
 
@@ -46,7 +49,9 @@ export class LastingCutsPhase {
     this.#trace = trace;
   }
 
-  /** True where there was a server that had to lead. Throws {@link Violation} where none does. */
+  /**
+   * Returns true if some server was able to lead. Throws {@link Violation} if no stable leader then emerges.
+   */
   run(cuts: LastingCuts): boolean {
     for (const node of this.#cluster.nodes) node.keepWholeLog();
     this.#pass(SETTLE_US);
@@ -75,7 +80,7 @@ export class LastingCutsPhase {
     this.#pass(this.#prng.exponential(meanRoundUs));
   }
 
-  /** The leader is where it hurts most: it is often the first. */
+  /** Shuffles the nodes. The leader often comes first, because cuts there are the most disruptive. */
   #order(): readonly SimNode[] {
     const nodes = this.#prng.shuffled(this.#cluster.nodes);
     const leader = this.#cluster.leader();
@@ -116,7 +121,7 @@ export class LastingCutsPhase {
     );
   }
 
-  /** These links and no others are down from now on. */
+  /** Cuts these links and restores all others. */
   #cut(name: string, links: readonly Link[]): void {
     this.#mend();
     this.#trace.say("net", () => {
@@ -138,7 +143,7 @@ export class LastingCutsPhase {
     return this.#cluster.invariants.membershipsInForce();
   }
 
-  /** Votes and reaches a quorum both ways, whichever configuration turns out to be in force. */
+  /** Whether the node is a voter and reaches a quorum in both directions, in every active configuration. */
   #canLead(node: SimNode): boolean {
     const { network } = this.#cluster;
     const reaches = (id: string): boolean => {
@@ -176,7 +181,7 @@ export class LastingCutsPhase {
       }
       this.#pass(CHECK_EVERY_US);
     }
-    // Nobody could lead, or not any more: a disk was found to be rotten.
+    // No server could lead, or a corrupt disk has since made it impossible.
     return false;
   }
 }

@@ -1,4 +1,4 @@
-// The checker itself: histories known to be good or bad, and agreement with brute force.
+// Tests the linearizability checker on known histories and against brute force.
 import { describe, expect, it } from "vitest";
 import { NEVER_WRITTEN, type Operation } from "./history.js";
 import { checkRegister } from "./linearizability.js";
@@ -79,18 +79,18 @@ describe("the linearizability checker", () => {
   }
 
   for (const [name, history] of Object.entries(BAD)) {
-    it(`refuses ${name}`, () => {
+    it(`rejects ${name}`, () => {
       expect(checkRegister(history).kind).toBe("violation");
     });
   }
 
-  it("names the operation that found no place", () => {
+  it("reports the operation that could not be linearized", () => {
     const stale = read(1, 5, 6);
     const verdict = checkRegister([write(1, 1, 2), write(2, 3, 4), stale]);
     expect(verdict).toMatchObject({ kind: "violation", stuckAt: stale });
   });
 
-  it("says that it does not know where the bound of the search is reached", () => {
+  it("returns undecided at the step limit", () => {
     expect(checkRegister([write(1, 1, 2), read(1, 3, 4)], 0).kind).toBe("undecided");
   });
 
@@ -131,7 +131,7 @@ const randomHistory = (prng: Prng): Operation[] => {
   return history;
 };
 
-/** Tries every order that keeps real time, and every choice of what lost writes did. */
+/** Tries every order that respects real time, and every outcome of writes whose response was lost. */
 const isLinearizableByBruteForce = (rest: readonly Operation[], state = NEVER_WRITTEN): boolean => {
   if (rest.every((operation) => operation.returnedAt === Infinity)) return true;
   return rest.some((candidate) => {

@@ -1,6 +1,6 @@
-// Is a history of a register linearizable? The search of Wing and Gong (1993) with Lowe's pruning
-// (2017): a configuration, that is a set of linearized operations and the state that they led to,
-// is never searched twice. The linked list of calls and returns is Lowe's, too.
+// Checks whether a register's history is linearizable, using the search of Wing and Gong (1993) with Lowe's
+// pruning (2017). A configuration (a set of linearized operations and the resulting state) is never searched
+// twice. The linked list of calls and returns is also Lowe's.
 import { NEVER_WRITTEN, type Operation } from "./history.js";
 
 export type Verdict =
@@ -8,15 +8,15 @@ export type Verdict =
   | {
       readonly kind: "violation";
       readonly steps: number;
-      /** The operation that found no place, in the attempt that got furthest. */
+      /** The operation that could not be linearized in the longest attempt. */
       readonly stuckAt: Operation;
-      /** What that attempt had linearized, in its order. */
+      /** The operations that this attempt had linearized, in order. */
       readonly linearized: readonly Operation[];
     }
-  /** The search was given up at its bound. It says nothing about the history. */
+  /** The search reached its step limit without a result. */
   | { readonly kind: "undecided"; readonly steps: number };
 
-/** Steps of the search after which it gives up; a usual history of a run needs a few hundred. */
+/** Step limit of the search. A typical history needs a few hundred steps. */
 export const DEFAULT_MAX_STEPS = 2_000_000;
 
 class Node {
@@ -36,26 +36,25 @@ interface Configuration {
   readonly state: number;
 }
 
-/** A point of the search, and the writes that may come next there. */
+/** A search state and the writes that may come next. */
 interface Frame {
   readonly candidates: readonly Node[];
   tried: number;
-  /** What led here, to be undone. */
+  /** The calls that led to this state, for backtracking. */
   readonly calls: readonly Node[];
   readonly stateBefore: number;
 }
 
-/** Checks one register's history, in any order; no value is written twice. */
+/** Checks one register's history. Operations may be in any order, but written values must be unique. */
 export const checkRegister = (
   history: readonly Operation[],
   maxSteps: number = DEFAULT_MAX_STEPS,
 ): Verdict => new Search(history).run(maxSteps);
 
 /**
- * Cuts the search down without changing the answer, given that values are unique. A write of
- * unknown outcome whose value no read returned can be left out: between it and the next write there
- * is no read, so a linearization holds with it as well as without it. One whose value was read took
- * effect before the first such read returned.
+ * Shrinks the search without changing its result, given that values are unique. A write of unknown outcome
+ * whose value was never read is omitted: no read falls between it and the next write, so a linearization holds
+ * with or without it. A write whose value was read took effect before the first such read returned.
  */
 const tightened = (
   history: readonly Operation[],
@@ -85,9 +84,8 @@ const firstReads = (history: readonly Operation[]): ReadonlyMap<number, number> 
 };
 
 /**
- * Branches on writes only, and of these on the ones that were seen: a read of the present value can
- * always come at once, since it changes nothing, and a write that nobody saw can always come just
- * before another write.
+ * Branches only on writes whose value was read. A read of the current value can always come next, because it
+ * changes nothing. A write that was never read can always come just before another write.
  */
 class Search {
   readonly #head = new Node(undefined, -1, "head", undefined);
@@ -151,7 +149,7 @@ class Search {
     return { kind: "linearizable", steps };
   }
 
-  /** Calls that may come next: those before the first return that is left. */
+  /** Yields the calls that may come next: those before the first remaining return. */
   *#available(): Generator<Node> {
     let node = this.#head.next;
     while (node?.kind === "call") {
@@ -168,7 +166,7 @@ class Search {
       if (this.#wasSeen(call)) candidates.push(call);
       else unseen ??= call;
     }
-    // Who must be done first is tried first.
+    // Tries the write that returns earliest first.
     const deadline = (call: Node): number => call.operation?.returnedAt ?? Infinity;
     candidates.sort((left, right) => (deadline(left) < deadline(right) ? -1 : 1));
     if (unseen !== undefined) candidates.push(unseen);
@@ -179,7 +177,10 @@ class Search {
     return this.#firstReads.has(call.operation?.value ?? NEVER_WRITTEN);
   }
 
-  /** The write, unseen ones before it, reads after it. Returns all of them, in that order. */
+  /**
+   * Linearizes the available unread writes, then `write`, then the reads of its value. Returns them in that
+   * order.
+   */
   #linearize(write: Node): readonly Node[] {
     const calls = this.#takeAll(
       (call) => call !== write && call.operation?.kind === "write" && !this.#wasSeen(call),
@@ -195,7 +196,7 @@ class Search {
     );
   }
 
-  /** Each that is taken may make others available. */
+  /** Takes matching calls until none is left, because taking one may make others available. */
   #takeAll(fits: (call: Node) => boolean): readonly Node[] {
     const taken: Node[] = [];
     for (;;) {

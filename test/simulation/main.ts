@@ -1,5 +1,5 @@
-// `npm run simulate -- --seeds N [--seed S] [--nodes N] [--trace]`: runs seeds one after another,
-// and prints for each that fails what broke and the one command that replays it.
+// `npm run simulate -- --seeds N [--seed S] [--nodes N] [--trace]` runs seeds in sequence. For each failure, it
+// prints the violation and the command that replays it.
 import { randomInt } from "node:crypto";
 import { print, readFlags, refuse } from "../support/command-flags.js";
 import { US_PER_S } from "./event-queue.js";

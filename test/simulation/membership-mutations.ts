@@ -1,4 +1,4 @@
-// Deliberate bugs in changes of the configuration.
+// Deliberate bugs in membership changes.
 import { type Mutation, mutation } from "./mutation.js";
 
 export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [

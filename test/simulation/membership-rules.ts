@@ -1,9 +1,12 @@
-// Arithmetic on configurations: who decides, and whether two configurations can decide apart.
+// Quorum arithmetic for the checkers: whether servers form a quorum, and whether the quorums of two
+// configurations overlap.
 import type { Member, Membership } from "../../src/raft/core/index.js";
 
 const majority = (size: number): number => Math.floor(size / 2) + 1;
 
-/** Do the supporters form a quorum: of the voters and, while joint, of the outgoing (§4.3)? */
+/**
+ * Whether the supporters are a majority of the voters and, in joint consensus, of the outgoing voters (§4.3).
+ */
 export const isQuorum = (membership: Membership, supports: (id: string) => boolean): boolean =>
   hasMajority(membership.voters, supports) &&
   (membership.outgoing.length === 0 || hasMajority(membership.outgoing, supports));
@@ -15,8 +18,8 @@ const hasMajority = (members: readonly Member[], supports: (id: string) => boole
 };
 
 /**
- * Does every quorum of one share a server with every quorum of the other? It does where a majority
- * of some part of one and a majority of some part of the other together outnumber their union.
+ * Whether every quorum of one configuration shares a server with every quorum of the other. This holds if the
+ * majorities of one voter set from each together outnumber the union of those sets.
  */
 export const quorumsOverlap = (left: Membership, right: Membership): boolean =>
   parts(left).some((one) => parts(right).some((other) => majoritiesOverlap(one, other)));

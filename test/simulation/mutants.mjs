@@ -1,4 +1,4 @@
-// The core with a deliberate bug in it, and what runs it: for `npm run mutate` and `npm run explore`.
+// Applies deliberate bugs to the core and runs the result, for `npm run mutate` and `npm run explore`.
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
@@ -13,8 +13,8 @@ const TOP = fileURLToPath(new URL("../..", import.meta.url));
 const TIMEOUT_MS = 120_000;
 
 /**
- * The bugs in whose file or description one of the words is; all where there are no words. Throws where
- * there is none, or where the list no longer fits the core.
+ * Returns the mutations whose file or description contains one of the words, or all if no words are given.
+ * Throws if none matches or a mutation no longer applies to the core.
  *
  * @param {readonly string[]} words
  * @returns {Promise<readonly Mutation[]>}
@@ -36,7 +36,7 @@ export const readMutations = async (words) => {
 };
 
 /**
- * Source text of the mutated file. Throws where the list no longer fits the core.
+ * Returns the source of the mutated file. Throws if the mutation no longer applies to the core.
  *
  * @param {Mutation} mutation
  */
@@ -53,11 +53,11 @@ export const mutate = ({ file, bug, replace, by }) => {
 };
 
 /**
- * Judges as many bugs at a time as there are processors.
+ * Checks mutations concurrently, one per CPU.
  *
  * @param {readonly Mutation[]} mutations
- * @param {(mutation: Mutation) => Promise<boolean>} judge whether it is caught
- * @returns {Promise<number>} how many are
+ * @param {(mutation: Mutation) => Promise<boolean>} judge returns whether a mutation is caught
+ * @returns {Promise<number>} the number caught
  */
 export const countCaught = async (mutations, judge) => {
   const waiting = [...mutations];
@@ -72,8 +72,7 @@ export const countCaught = async (mutations, judge) => {
 };
 
 /**
- * Runs Node.js to its end, or to the timeout: then it and all that it started is killed, and the code
- * is null.
+ * Runs Node.js until it exits. On a timeout, its process group is killed and the code is null.
  *
  * @param {readonly string[]} args
  * @param {string} cwd

@@ -1,5 +1,5 @@
-// `npm run mutate`: puts each deliberate bug of mutations.ts into a copy of the core, and demands
-// that the simulator convicts it within 500 seeds, or else that the core's own tests fail.
+// `npm run mutate` applies each bug in mutations.ts to a copy of the core. The simulator must catch it within
+// 500 seeds, or the core's unit tests must fail.
 import { cpSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -18,7 +18,7 @@ const FIRST_SEED = 1;
 const print = (line) => process.stdout.write(`${line}\n`);
 
 /**
- * What the simulator says; undefined where it finds nothing.
+ * Returns the simulator's verdict, or undefined if it finds nothing.
  *
  * @param {Mutation} mutation
  * @param {string} source
@@ -51,7 +51,7 @@ const simulate = async ({ file, bug }, source) => {
 };
 
 /**
- * Runs the core's tests on a copy of it; undefined where they pass.
+ * Runs the core's tests on a mutated copy. Returns undefined if they pass.
  *
  * @param {string} file
  * @param {string} source

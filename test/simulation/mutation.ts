@@ -1,8 +1,8 @@
-// What a deliberate bug is: one piece of the core's text, replaced by another.
+// Defines a deliberate bug as a text replacement in the core's source.
 
 export interface Mutation {
   readonly file: string;
-  /** The bug, as one would tell it. */
+  /** A description of the bug. */
   readonly bug: string;
   readonly replace: string;
   readonly by: string;

@@ -1,4 +1,4 @@
-// The list of deliberate bugs fits the core as it is: `npm run mutate` can put each of them in.
+// Tests that `npm run mutate` can still apply every deliberate bug to the core.
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { describe, expect, it } from "vitest";
@@ -13,7 +13,7 @@ describe("deliberate bugs", () => {
     expect(by).not.toBe(replace);
   });
 
-  it("are each a different one", () => {
+  it("are all distinct", () => {
     const names = MUTATIONS.map(({ file, bug }) => `${file} ${bug}`);
     expect(new Set(names).size).toBe(names.length);
   });

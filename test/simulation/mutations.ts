@@ -1,5 +1,5 @@
-// Deliberate bugs in the core, each of which the core's tests or the simulator must catch. The text
-// to replace must occur exactly once in its file: where it does not, this list is stale.
+// Lists the deliberate bugs that the core's tests or the simulator must catch. The text to replace must occur
+// exactly once in its file, or the mutation is stale.
 import { CATCH_UP_MUTATIONS } from "./catch-up-mutations.js";
 import { ELECTION_MUTATIONS } from "./election-mutations.js";
 import { MEMBERSHIP_MUTATIONS } from "./membership-mutations.js";

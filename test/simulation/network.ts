@@ -1,16 +1,16 @@
-// Packet simulator: loses, delays, duplicates and reorders packets, and cuts links one way at a
-// time. Knows nothing of what it carries.
+// Simulates a network that drops, delays, duplicates and reorders opaque packets, and cuts links in one
+// direction.
 import { US_PER_MS, type EventQueue } from "./event-queue.js";
 import type { Prng } from "./prng.js";
 
-/** How bad the network is; a healthy one loses nothing and delays little. */
+/** Fault rates and delays. A healthy network drops nothing and has little delay. */
 export interface NetworkConditions {
   readonly lossProbability: number;
   readonly duplicateProbability: number;
   readonly minDelayUs: number;
-  /** Mean of the exponential part of the delay: what makes packets overtake each other. */
+  /** Mean of the exponential part of the delay, which reorders packets. */
   readonly meanJitterUs: number;
-  /** Chance that a packet is held up for a long time, as by a full buffer on its way. */
+  /** Probability of a long delay, such as from a full buffer on the path. */
   readonly stragglerProbability: number;
   readonly meanStragglerDelayUs: number;
 }
@@ -24,7 +24,7 @@ export const HEALTHY_NETWORK: NetworkConditions = {
   meanStragglerDelayUs: 0,
 };
 
-/** Packets under way on one link at a time; what is more is lost, as by a full socket buffer. */
+/** Further packets are dropped, as with a full socket buffer. */
 const MAX_IN_FLIGHT_PER_LINK = 4_096;
 
 class Link {
@@ -32,7 +32,7 @@ class Link {
   inFlight = 0;
 }
 
-/** Packets that are remembered to be replayed, some of them from long ago. */
+/** Number of packets kept for replay. Some of them are very old. */
 const MAX_REMEMBERED = 300;
 const REMEMBER_PROBABILITY = 0.2;
 
@@ -44,7 +44,7 @@ export class Network<Packet> {
   /** Whether packets are kept for {@link replay}. */
   remembers = false;
   readonly #remembered: { from: string; to: string; packet: Packet }[] = [];
-  /** Packets counted by what became of them. */
+  /** Packet counts by outcome. */
   readonly counts = { sent: 0, lost: 0, duplicated: 0, delivered: 0 };
   readonly #links = new Map<string, Map<string, Link>>();
 
@@ -76,7 +76,7 @@ export class Network<Packet> {
     }
   }
 
-  /** Sends a packet of the past once more, whether it arrived then or not. */
+  /** Resends an earlier packet, whether or not it was delivered. */
   replay(): void {
     const old = this.#prng.pick(this.#remembered);
     if (old === undefined) return;
@@ -85,8 +85,8 @@ export class Network<Packet> {
   }
 
   /**
-   * Cuts the way from one to the other (not the way back) until the returned function is called.
-   * Packets that are under way are lost as well. Cuts of one link add up.
+   * Cuts the link in one direction until the returned function is called. Packets in flight are also lost. Cuts
+   * of the same link nest.
    */
   cut(from: string, to: string): () => void {
     const link = this.#link(from, to);

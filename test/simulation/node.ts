@@ -1,5 +1,4 @@
-// One simulated server: the driver of a core, keeping the duties that `Ready` names, between a disk
-// and a network that misbehave.
+// Simulates one server. It drives a core according to the `Ready` contract, with a faulty disk and network.
 import {
   logIndex,
   type Membership,
@@ -24,7 +23,7 @@ import { Violation } from "./violation.js";
 
 const MAX_SLACK_TICKS = 30;
 
-/** What the simulation needs of a core: the checkers' own tests put broken ones in its place. */
+/** The core's public interface. The checkers' own tests substitute broken cores. */
 export type Core = Pick<RaftCore, keyof RaftCore>;
 export type CoreFactory = (options: RaftCoreOptions) => Core;
 
@@ -34,7 +33,7 @@ export interface NodeSettings extends ApplierSettings {
   readonly core: Omit<RaftCoreOptions, "id" | "log" | "hardState" | "membership" | "applied">;
 }
 
-/** What a node is part of. */
+/** The simulation services that a node uses. */
 export interface Surroundings {
   readonly events: EventQueue;
   readonly invariants: Invariants;
@@ -43,12 +42,12 @@ export interface Surroundings {
   readonly send: (message: Message) => void;
 }
 
-/** "broken" is for good: its disk lost data, and says so. */
+/** "broken" is permanent: the node detected data loss on its disk. */
 export type NodeState = "up" | "down" | "broken";
 
-/** Batches that one input may lead to. More means that the core never comes to rest. */
+/** More batches than this from one input mean that the core never becomes idle. */
 const MAX_BATCHES_PER_INPUT = 1_000;
-/** Inputs that wait for a paused node; what is more is lost. */
+/** Maximum number of inputs queued for a paused node. Further inputs are dropped. */
 const MAX_INBOX = 2_000;
 
 export class SimNode {
@@ -57,7 +56,7 @@ export class SimNode {
   readonly #world: Surroundings;
   state: NodeState = "down";
   softState: SoftState | undefined;
-  /** Length of this node's tick as a multiple of the true one. */
+  /** This node's tick length as a multiple of the nominal one. */
   clockRate = 1;
   #core: Core | undefined;
   readonly #applier: Applier;
@@ -129,7 +128,7 @@ export class SimNode {
     this.#scheduleTick(this.#life);
   }
 
-  /** Stops at once; what was not synced may be lost, and who waited here does not get an answer. */
+  /** Stops immediately. Unsynced data may be lost, and pending requests are abandoned. */
   crash(why: string): void {
     if (this.state !== "up") return;
     this.#world.trace.note("crash", this.number, this.#life);
@@ -142,7 +141,7 @@ export class SimNode {
     if (this.state === "up") this.#isPaused = true;
   }
 
-  /** Goes on with everything that came in meanwhile. */
+  /** Resumes and processes the queued inputs. */
   resume(): void {
     if (!this.#isPaused) return;
     this.#isPaused = false;
@@ -151,7 +150,7 @@ export class SimNode {
     for (const input of inbox) input();
   }
 
-  /** Works as it should from now on, and starts if it is down. */
+  /** Clears the node's faults, and starts it if it is down. */
   heal(): void {
     this.clockRate = 1;
     this.disk.conditions = HEALTHY_DISK;
@@ -160,7 +159,7 @@ export class SimNode {
     this.start();
   }
 
-  /** Takes no more snapshots, and so compacts nothing. */
+  /** Stops taking snapshots, and therefore compacting. */
   keepWholeLog(): void {
     this.#applier.takesSnapshots = false;
   }
@@ -173,17 +172,19 @@ export class SimNode {
     });
   }
 
-  /** Runs something on the core now; undefined where the node does not answer. */
+  /** Calls `use` on the core. Returns undefined if the node is not running or is paused. */
   call<Result>(use: (core: Core) => Result): Result | undefined {
     if (this.state !== "up" || this.#isPaused) return undefined;
     return this.#run((core) => {
-      // What is committed now was decided under the configuration in force now.
+      // Check the commit index before `use` can change the configuration that decided it.
       this.#world.invariants.told(this.id, core.status());
       return use(core);
     });
   }
 
-  /** Proposes commands; `done` is called once for each that was accepted. False where refused. */
+  /**
+   * Proposes commands and returns false if they are rejected. `done` is called once for each accepted command.
+   */
   propose(
     commands: readonly Uint8Array[],
     done: (place: number, how: ProposalOutcome) => void,
@@ -203,7 +204,7 @@ export class SimNode {
     return isAccepted;
   }
 
-  /** Asks for a read index and waits until it is applied; undefined where that was given up. */
+  /** Requests a read index and calls `done` once it is applied, or with undefined if the read fails. */
   readIndex(done: (index: number | undefined) => void): boolean {
     const isAsked = this.call((core) => {
       this.#world.trace.say(this.id, () => "asks for a read index");
@@ -221,7 +222,7 @@ export class SimNode {
       if (life !== this.#life || this.state !== "up") return;
       events.after(this.#settings.tickUs * this.clockRate, tick);
       passed += 1;
-      // A timer that fires again while the process is stopped fires once when it goes on.
+      // A timer that expires repeatedly during a pause fires once on resume.
       if (this.#isPaused && passed > 1) return;
       this.#input((core) => {
         trace.note("tick", this.number, 0);
@@ -248,7 +249,7 @@ export class SimNode {
     });
   }
 
-  /** An input, and everything that follows from it. */
+  /** Runs an input and processes all resulting batches. */
   #run<Result>(use: (core: Core) => Result): Result | undefined {
     try {
       const result = use(this.#core as Core);
@@ -270,7 +271,7 @@ export class SimNode {
     let batches = 0;
     while (this.#core?.hasReady() === true) {
       const ready = this.#core.ready();
-      // A long log is handed out in as many batches as it takes.
+      // Batches with committed entries do not count, because a long log needs many.
       if (ready.committed.length === 0) batches += 1;
       if (batches > MAX_BATCHES_PER_INPUT) {
         throw new Violation("driver contract", `${this.id} never comes to rest`);
@@ -314,7 +315,7 @@ export class SimNode {
         this.crash("a sync failed");
         return;
       }
-      // What they promise is on disk now; a node that is paused sends them later.
+      // Check the messages now that the write is durable. A paused node sends them later.
       for (const message of write.messagesAfter) this.#world.invariants.leaves(message);
       this.#input((core) => this.#notePersisted(core, write, outcome));
     });

@@ -1,23 +1,23 @@
-// What the checkers remember of one node, and what of a batch makes them look closer.
+// Defines the checkers' state for one node, and which batches need a commit index check.
 import type { Membership, Ready } from "../../src/raft/core/index.js";
 import type { DurableLog } from "./disk.js";
 import type { PlacedMembership, ShadowLog } from "./shadow-log.js";
 
-/** A node in its present life. */
+/** A node's state since its last start. */
 export interface Observed {
   readonly id: string;
   readonly disk: DurableLog;
   life: number;
   log: ShadowLog;
-  /** Leads this term, 0 where it does not lead. */
+  /** The term that it leads, or 0. */
   leads: number;
   term: number;
   vote: string | undefined;
-  /** Newest commit index that it let show. */
+  /** Highest commit index that it has exposed. */
   commit: number;
-  /** Newest entry handed out for applying. */
+  /** Last entry delivered for applying. */
   handedOut: number;
-  /** As the core told it last. */
+  /** The applied index that the core last reported. */
   applied: number;
 }
 
@@ -28,8 +28,8 @@ export interface Change {
 }
 
 /**
- * Does what the batch holds call for a look at the core's commit index? A heartbeat tells only as much of
- * it as the follower surely has, and that may end with an entry of a former term.
+ * Whether the batch requires a check of the core's commit index. A heartbeat carries the commit index only up
+ * to the follower's match index, which may be an entry of an earlier term.
  */
 export const tellsCommit = ({
   committed,

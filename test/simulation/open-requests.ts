@@ -1,9 +1,9 @@
-// Who waits at a server: proposals until their entry is applied, reads until their read index is.
+// Tracks a server's pending proposals and reads until their index is applied.
 import { Violation } from "./violation.js";
 
 /**
- * "replaced": another entry was committed at its index, so it never will be. "unknown": the server
- * does not know, and nobody else here does.
+ * "replaced" means that another entry was committed at its index. "unknown" means that this server cannot
+ * determine the outcome.
  */
 export type ProposalOutcome = "applied" | "replaced" | "unknown";
 
@@ -16,22 +16,22 @@ type ReadDone = (index: number | undefined) => void;
 
 export class OpenRequests {
   readonly #proposals = new Map<number, Proposal>();
-  /** Without a read index yet. */
+  /** Reads that have no read index yet. */
   readonly #reads = new Map<
     number,
     { readonly commitWhenAsked: number; readonly done: ReadDone }
   >();
-  /** With one that is not applied yet. */
+  /** Reads whose index is not applied yet. */
   #waitingReads: { readonly index: number; readonly done: ReadDone }[] = [];
   #nextRequestId = 1;
 
-  /** A proposal was accepted at `index`; one that waited there can never be committed. */
+  /** Records a proposal accepted at `index`. An earlier proposal at that index is reported as replaced. */
   addProposal(index: number, term: number, done: (outcome: ProposalOutcome) => void): void {
     this.#proposals.get(index)?.done("replaced");
     this.#proposals.set(index, { term, done });
   }
 
-  /** Returns the number under which to ask the core. */
+  /** Returns the request id to pass to the core. */
   addRead(commitWhenAsked: number, done: ReadDone): number {
     const requestId = this.#nextRequestId;
     this.#nextRequestId += 1;
@@ -39,7 +39,7 @@ export class OpenRequests {
     return requestId;
   }
 
-  /** An index is committed once: where another term's entry stands there, ours never will. */
+  /** An index is committed only once, so an entry of another term means that the proposal was replaced. */
   noteApplied(index: number, term: number): void {
     const proposal = this.#proposals.get(index);
     if (proposal === undefined) return;
@@ -47,7 +47,7 @@ export class OpenRequests {
     proposal.done(proposal.term === term ? "applied" : "replaced");
   }
 
-  /** A snapshot was restored, which does not tell what it is made of. */
+  /** A snapshot does not list its entries, so the proposals that it covers have an unknown outcome. */
   noteRestored(index: number): void {
     for (const [at, proposal] of [...this.#proposals]) {
       if (at > index) continue;
@@ -56,7 +56,7 @@ export class OpenRequests {
     }
   }
 
-  /** The core answered a read; returns what was known as committed when it was asked for. */
+  /** Records the core's response to a read. Returns the commit index at the time of the request. */
   noteReadIndex(requestId: number, readIndex: number | undefined): number {
     const read = this.#reads.get(requestId);
     if (read === undefined) {
@@ -76,7 +76,7 @@ export class OpenRequests {
     for (const { index, done } of ready) done(index);
   }
 
-  /** The server stopped. */
+  /** Abandons all pending requests when the server stops. */
   abandon(): void {
     this.noteRestored(Infinity);
     const reads = [...this.#reads.values(), ...this.#waitingReads];

@@ -1,5 +1,5 @@
-// Whoever runs the cluster: adds, promotes, demotes, removes and replaces servers, several at once,
-// and hands leadership over, all while the faults go on.
+// Simulates an operator during fault injection. It adds, promotes, demotes, removes and replaces servers,
+// several at a time, and transfers leadership.
 import { type MemberChange, type Membership } from "../../src/raft/core/index.js";
 import { type Cluster, member } from "./cluster.js";
 import type { EventQueue } from "./event-queue.js";
@@ -10,7 +10,7 @@ import type { Swarm } from "./swarm.js";
 import type { Trace } from "./trace.js";
 
 const MAX_VOTERS = 7;
-/** Servers that may exist in one run beside those it began with. */
+/** Maximum number of servers added in one run. */
 const MAX_NEW_SERVERS = 6;
 
 export class Operator {
@@ -89,7 +89,7 @@ export class Operator {
     return { kind: roll === 4 ? "add-voter" : "add-learner", member: member(server.number) };
   }
 
-  /** One that was removed comes back with the disk that it had, or a new one is set up. */
+  /** Returns a removed server with its old disk, or creates a new one. */
   #server(membership: Membership): SimNode | undefined {
     const members = [...membership.voters, ...membership.learners, ...membership.outgoing];
     const others = this.#cluster.nodes.filter(
@@ -104,7 +104,7 @@ export class Operator {
     return node;
   }
 
-  /** Leaves at least one voter, at most seven, and a quorum of sound disks. */
+  /** Whether the changes leave one to seven voters and a quorum of intact disks. */
   #isWise(membership: Membership, changes: readonly MemberChange[]): boolean {
     const voters = new Map(membership.voters.map((voter) => [voter.id, voter]));
     for (const change of changes) {
@@ -116,7 +116,7 @@ export class Operator {
       voters.size >= 1 &&
       voters.size <= MAX_VOTERS &&
       this.#cluster.isViable(next) &&
-      // A voter that never was up cannot be told from one that is slow; half of them must be up.
+      // A dead voter cannot be distinguished from a slow one, so a majority must be able to run.
       isQuorum(next, (id) => this.#cluster.node(id)?.state !== "broken")
     );
   }

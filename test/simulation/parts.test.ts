@@ -1,4 +1,4 @@
-// The world that the cores run in: chance, time, network and disk do what the simulator relies on.
+// Tests the simulator's building blocks: random numbers, virtual time, network and disk.
 import { beforeEach, describe, expect, it } from "vitest";
 import {
   type Entry,
@@ -23,8 +23,8 @@ beforeEach(() => {
   events = new EventQueue();
 });
 
-describe("chance", () => {
-  it("comes out the same for the same seed, and otherwise not", () => {
+describe("the random number generator", () => {
+  it("is deterministic for a seed, and differs between seeds", () => {
     const draw = (seed: number): number[] => {
       const prng = new Prng(seed);
       return [prng.uint32(), prng.below(1000), prng.fork("a").uint32()];
@@ -34,7 +34,7 @@ describe("chance", () => {
     expect(draw(2 ** 40)).not.toEqual(draw(2 ** 41));
   });
 
-  it("spreads evenly", () => {
+  it("is uniform", () => {
     const prng = new Prng(1);
     const counts = Array.from({ length: 10 }, () => 0);
     for (let draw = 0; draw < 10_000; draw += 1) {
@@ -46,7 +46,7 @@ describe("chance", () => {
 });
 
 describe("virtual time", () => {
-  it("runs events by time, and in the order of scheduling where times are equal", () => {
+  it("runs events in time order, and simultaneous ones in scheduling order", () => {
     const order: string[] = [];
     events.after(20, () => order.push("late"));
     events.after(10, () => order.push("first"));
@@ -56,7 +56,7 @@ describe("virtual time", () => {
     expect(order).toEqual(["first", "second", "from within", "late"]);
   });
 
-  it("goes on in order through thousands of random events", () => {
+  it("keeps thousands of random events in order", () => {
     const prng = new Prng(3);
     const times: number[] = [];
     for (let count = 0; count < 2_000; count += 1) {
@@ -78,7 +78,7 @@ describe("the network", () => {
     });
   });
 
-  it("cuts one way only, also what is under way, until the last cut is mended", () => {
+  it("cuts one direction, including packets in flight, until the last cut is healed", () => {
     network.send("a", "b", 1);
     const mends = [network.cut("a", "b"), network.cut("a", "b")];
     network.send("b", "a", 2);
@@ -97,7 +97,7 @@ describe("the network", () => {
     ]);
   });
 
-  it("loses, doubles and reorders as told", () => {
+  it("drops, duplicates and reorders at the configured rates", () => {
     network.conditions = {
       ...HEALTHY_NETWORK,
       lossProbability: 0.2,
@@ -136,7 +136,7 @@ describe("a disk", () => {
     return disk;
   };
 
-  it("keeps what was synced, and some prefix of what was not, through a crash", () => {
+  it("keeps synced records and a prefix of unsynced ones after a crash", () => {
     const lengths = new Set<number>();
     for (let seed = 0; seed < 60; seed += 1) {
       const disk = filled(seed, [entry(1), entry(2)]);
@@ -150,7 +150,7 @@ describe("a disk", () => {
     expect([...lengths].toSorted()).toEqual([2, 3, 4, 5]);
   });
 
-  it("replaces what stands at the first entry's index or after", () => {
+  it("truncates from the index of a write's first entry", () => {
     const disk = filled(1, [entry(1), entry(2), entry(3)]);
     disk.submit(write(2, { entries: [entry(2, 2)] }), () => undefined);
     run();
@@ -158,21 +158,21 @@ describe("a disk", () => {
     expect(disk.term(logIndex(2))).toBe(2);
   });
 
-  it("refuses to read what is not on disk yet, and what is being replaced", () => {
+  it("rejects reads of entries that are unpersisted or being replaced", () => {
     const disk = filled(1, [entry(1), entry(2)]);
     expect(() => disk.entries(logIndex(1), logIndex(4), 100)).toThrow("before it was persisted");
     disk.submit(write(2, { entries: [entry(2, 2)] }), () => undefined);
     expect(() => disk.entries(logIndex(1), logIndex(3), 100)).toThrow("while it is replaced");
   });
 
-  it("notices a rotten record when it is read or opened, and never hands it out", () => {
+  it("detects a corrupt record on read and on open", () => {
     const disk = filled(1, [entry(1), entry(2)]);
     expect(disk.rot()).toBe(true);
     expect(() => disk.entries(logIndex(1), logIndex(2), 100)).toThrow(StorageCorrupt);
     expect(() => disk.check()).toThrow(StorageCorrupt);
   });
 
-  it("takes a snapshot chunk by chunk, and throws it away where its checksum is wrong", () => {
+  it("receives a snapshot in chunks, and discards it if its checksum is wrong", () => {
     const data = Uint8Array.of(1, 2, 3, 4);
     const meta = {
       index: logIndex(9),

@@ -1,5 +1,5 @@
-// Seeded random numbers (xoshiro128**, Blackman and Vigna): the only source of chance in a
-// simulation, so that a seed replays exactly.
+// Seeded random numbers (xoshiro128**, Blackman and Vigna). They are the only randomness in a simulation, so
+// that a seed replays exactly.
 
 const TWO_TO_32 = 0x1_0000_0000;
 
@@ -16,14 +16,14 @@ const splitmix = (seed: number): (() => number) => {
   };
 };
 
-/** A stream of random numbers. Streams forked from one seed do not disturb each other. */
+/** A stream of random numbers. Forked streams are independent. */
 export class Prng {
   #a: number;
   #b: number;
   #c: number;
   #d: number;
 
-  /** @param seed any safe integer; both halves of it count. */
+  /** @param seed any safe integer; both its high and low bits are used. */
   constructor(seed: number) {
     const next = splitmix(seed ^ Math.imul(Math.floor(seed / TWO_TO_32), 0x85ebca6b));
     this.#a = next();
@@ -59,7 +59,7 @@ export class Prng {
     return min + this.below(max - min + 1);
   }
 
-  /** True with the given probability. Draws nothing where the answer is certain. */
+  /** True with the given probability. Consumes no random number if the result is certain. */
   chance(probability: number): boolean {
     if (probability <= 0) return false;
     if (probability >= 1) return true;
@@ -71,7 +71,7 @@ export class Prng {
     return Math.min(-Math.log(1 - this.float()) * mean, mean * 20);
   }
 
-  /** An element of a list; undefined where it is empty. */
+  /** Returns a random element, or undefined if the list is empty. */
   pick<T>(list: readonly T[]): T | undefined {
     return list.length === 0 ? undefined : list[this.below(list.length)];
   }
@@ -84,7 +84,7 @@ export class Prng {
     return result;
   }
 
-  /** A stream of its own, named so that adding a draw here does not shift the draws there. */
+  /** Returns an independent named stream, so that extra draws from one stream do not shift the other. */
   fork(name: string): Prng {
     let hash = 0x811c9dc5;
     for (let at = 0; at < name.length; at += 1) {

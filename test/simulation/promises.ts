@@ -1,14 +1,14 @@
-// What a server's answers promise must be on its disk before they leave, and stay true across a
-// crash: votes (§3.6), acknowledgements of entries and of snapshots.
+// Checks that votes (§3.6) and acknowledgements of entries and snapshots are persisted before they are sent,
+// and survive a crash.
 import type { Message, VoteRequest } from "../../src/raft/core/index.js";
 import type { DurableLog } from "./disk.js";
 import { Violation } from "./violation.js";
 
 export class Promises {
-  /** Who got a server's vote, by term. */
+  /** The candidate that each server voted for, by term. */
   readonly #votes = new Map<string, Map<number, string>>();
 
-  /** A message leaves, and this is what is on its sender's disk. */
+  /** Checks an outgoing message against its sender's disk. */
   given(message: Message, disk: DurableLog): void {
     switch (message.kind) {
       case "vote-response":
@@ -40,7 +40,7 @@ export class Promises {
     }
   }
 
-  /** A server comes back: what it voted is still on its disk. */
+  /** Checks that a restarted server still has its votes on disk. */
   kept(id: string, disk: DurableLog): void {
     const { term, vote } = disk.hardState;
     for (const [votedIn, candidate] of this.#votes.get(id) ?? []) {
@@ -71,8 +71,8 @@ export class Promises {
 }
 
 /**
- * The entries are on disk, and the term, too: a server that forgot it could let an older leader
- * take the entries back.
+ * Checks that both the entries and the term are on disk. A server that forgot the term could let an older
+ * leader truncate the entries.
  */
 const checkOnDisk = (message: Message, disk: DurableLog, matchIndex: number): void => {
   if (disk.hardState.term >= message.term && disk.lastIndex() >= matchIndex) return;
@@ -81,7 +81,7 @@ const checkOnDisk = (message: Message, disk: DurableLog, matchIndex: number): vo
   throw new Violation("persist before answering", detail);
 };
 
-/** A candidate vouches for its own vote, and for the log that it describes. */
+/** Checks that a candidate has persisted its own vote and the log that it advertises. */
 const checkVouched = (
   { from, term, lastLogIndex, lastLogTerm }: VoteRequest,
   disk: DurableLog,

@@ -1,10 +1,9 @@
-// A node's log as the core handed it out, synced or not: what the checkers compare. Holds terms and
-// configurations only; what an entry of a given index and term holds is the same everywhere, which
-// log matching checks.
+// The checkers' copy of a node's log, including unsynced entries. It holds only terms and configurations,
+// because the log matching check covers the content of entries.
 import type { Entry, Membership, SnapshotMeta } from "../../src/raft/core/index.js";
 
 export interface PlacedMembership {
-  /** Index of the entry that holds it; 0 for the bootstrap, or the index of a snapshot. */
+  /** Index of the entry or snapshot that holds it, or 0 for the bootstrap configuration. */
   readonly index: number;
   readonly membership: Membership;
 }
@@ -33,14 +32,14 @@ export class ShadowLog {
     return this.#terms.at(-1) ?? this.#termBefore;
   }
 
-  /** Configuration in force: the newest in the log (§4.1). */
+  /** The active configuration, which is the latest in the log (§4.1). */
   get membership(): PlacedMembership {
     const last = this.#memberships.at(-1);
     if (last === undefined) throw new Error("a shadow log always has a configuration");
     return last;
   }
 
-  /** Undefined before the log starts and after it ends. */
+  /** Undefined outside the log. */
   term(index: number): number | undefined {
     if (index === this.#first - 1) return this.#termBefore;
     return this.#terms[index - this.#first];
@@ -50,7 +49,7 @@ export class ShadowLog {
     return this.#memberships.findLast((placed) => placed.index <= index);
   }
 
-  /** Appends, dropping what stands at the entry's index or after. */
+  /** Truncates the log at the entry's index, then appends the entry. */
   append(entry: Entry, membership: Membership | undefined): void {
     this.#terms.length = entry.index - this.#first;
     this.#terms.push(entry.term);
@@ -60,7 +59,7 @@ export class ShadowLog {
     if (membership !== undefined) this.#memberships.push({ index: entry.index, membership });
   }
 
-  /** A received snapshot takes the place of the whole log. */
+  /** Replaces the whole log with a received snapshot. */
   replaceBy(meta: SnapshotMeta): void {
     this.#first = meta.index + 1;
     this.#terms = [];

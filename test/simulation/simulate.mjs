@@ -1,4 +1,4 @@
-// Entry of `npm run simulate`: compiles the simulator and runs its main file.
+// Entry point of `npm run simulate`. Compiles the simulator and runs it.
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { compile, remove } from "./compile.mjs";

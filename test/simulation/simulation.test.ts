@@ -1,4 +1,4 @@
-// Clusters of the real core under seeded faults: new seeds in every run of the tests.
+// Runs clusters of the real core under seeded faults. Every test run uses new seeds.
 import { randomInt } from "node:crypto";
 import { describe, expect, it } from "vitest";
 import { simulate } from "./simulation.js";
@@ -15,7 +15,7 @@ describe(`a cluster under faults (base seed ${base})`, () => {
   for (let first = base; first < base + SEEDS; first += SEEDS_PER_TEST) {
     const range = `${first} to ${first + SEEDS_PER_TEST - 1}`;
     it(
-      `stays safe, and serves everyone once healed, in seeds ${range}`,
+      `stays safe, and serves all clients once healed, in seeds ${range}`,
       { timeout: 120_000 },
       () => {
         for (let seed = first; seed < first + SEEDS_PER_TEST; seed += 1) {
@@ -28,7 +28,7 @@ describe(`a cluster under faults (base seed ${base})`, () => {
     );
   }
 
-  it("does work that is worth checking", () => {
+  it("commits enough entries and operations for the checks to matter", () => {
     const results = Array.from({ length: 20 }, (_, at) => simulate({ seed: base + at }));
     const sum = (of: (result: (typeof results)[number]) => number): number =>
       results.reduce((total, result) => total + of(result), 0);
@@ -42,7 +42,7 @@ describe(`a cluster under faults (base seed ${base})`, () => {
     expect(hashes[2]).not.toBe(hashes[0]);
   });
 
-  it("gives the same run with a trace as without, and a line for everything that happens", () => {
+  it("runs identically with and without a trace, and traces its events", () => {
     const lines: string[] = [];
     const quiet = simulate({ seed: base });
     const told = simulate({ seed: base, onLine: (line) => lines.push(line) });

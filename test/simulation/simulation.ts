@@ -1,4 +1,4 @@
-// One seed: a cluster under the faults that the seed chose, then healed, and judged.
+// Runs one seed: injects the seed's faults into a cluster, heals it and checks the result.
 import { RaftCore } from "../../src/raft/core/index.js";
 import { Clients } from "./clients.js";
 import { Cluster } from "./cluster.js";
@@ -16,9 +16,9 @@ import { Violation } from "./violation.js";
 
 export interface SimulationOptions extends SwarmOverrides {
   readonly seed: number;
-  /** Gets the trace, line by line. */
+  /** Receives the trace, line by line. */
   readonly onLine?: (line: string) => void;
-  /** What takes the place of the real core. */
+  /** Replaces the real core. */
   readonly createCore?: CoreFactory;
 }
 
@@ -28,25 +28,25 @@ export interface SimulationResult {
   readonly violation: Violation | undefined;
   readonly traceHash: string;
   readonly virtualUs: TimeUs;
-  /** Inputs that nodes took. */
+  /** Number of inputs that nodes processed. */
   readonly events: number;
   readonly committed: number;
   readonly operations: number;
   readonly unknownOperations: number;
-  /** Histories whose check was given up at its bound. */
+  /** Number of histories whose check reached the step limit. */
   readonly undecided: number;
-  /** Some links stayed down, a server reached a majority, and a leader had to be there. */
+  /** Whether liveness was checked with some links permanently down and a server that reached a majority. */
   readonly hadLastingCuts: boolean;
 }
 
 /**
- * After healing, everyone must be served within this time. An election takes under a second, a
- * stuck leadership transfer or a snapshot a few more; the rest is margin.
+ * After healing, every client must be served within this time. An election takes under a second, and a stuck
+ * leadership transfer or a snapshot takes a few more. The rest is margin.
  */
 const HEALED_WITHIN_US = 60 * US_PER_S;
 const HEALED_CHECK_EVERY_US = US_PER_S / 4;
 
-/** Runs a seed. Never throws for what the core does wrong: it is in the result. */
+/** Runs a seed. Violations by the core are returned in the result, not thrown. */
 export const simulate = (options: SimulationOptions): SimulationResult => {
   const prng = new Prng(options.seed);
   const swarm = chooseSwarm(prng.fork("swarm"), options);
@@ -103,7 +103,10 @@ export const simulate = (options: SimulationOptions): SimulationResult => {
   };
 };
 
-/** Without these, servers stand by leaders without a quorum, or terms grow behind the cuts. */
+/**
+ * Without these features, servers keep following a leader that has no quorum, or terms grow on partitioned
+ * servers.
+ */
 const mustSurviveLastingCuts = ({ core }: Swarm): boolean =>
   core.checkQuorum && core.preVote && core.catchUp;
 
@@ -130,7 +133,7 @@ const whatIsLacking = (cluster: Cluster, clients: Clients): string | undefined =
   const { commit } = cluster.invariants.global;
   for (const node of cluster.members()) {
     const { id } = node;
-    // Load goes on: who is a few entries behind is up to date.
+    // The load continues, so a node that lags by a few entries counts as up to date.
     if (node.machine.appliedIndex < commit - MAX_LAG) {
       const peer = leader.call((core) => core.status().peers.find((other) => other.id === id));
       const place = `${node.machine.appliedIndex} of ${commit}`;
@@ -142,7 +145,7 @@ const whatIsLacking = (cluster: Cluster, clients: Clients): string | undefined =
 
 const MAX_LAG = 5;
 
-/** Number of histories that could not be decided. Throws for one that is not linearizable. */
+/** Returns the number of undecided histories. Throws if a history is not linearizable. */
 const checkHistories = (history: History): number => {
   let undecided = 0;
   for (const [key, operations] of history.end()) {

@@ -1,5 +1,5 @@
-// The replicated state machine of the simulation: a few registers, with snapshots, and a hash over
-// everything that was ever applied, so that two nodes that differ are told apart at once.
+// The simulation's replicated state machine: a few registers, with snapshots. A running hash of all applied
+// entries detects divergence immediately.
 import type { Entry } from "../../src/raft/core/index.js";
 import { NEVER_WRITTEN } from "./history.js";
 import { Violation } from "./violation.js";
@@ -8,7 +8,7 @@ const COMMAND_BYTES = 5;
 const SNAPSHOT_HEADER_BYTES = 9;
 const REGISTER_BYTES = 5;
 
-/** A write of a unique value, padded so that batches meet the size limits of the core. */
+/** Encodes a write of a unique value, padded so that batches reach the core's size limits. */
 export const encodeWrite = (key: number, value: number, paddingBytes: number): Uint8Array => {
   const data = new Uint8Array(COMMAND_BYTES + paddingBytes);
   data[0] = key;
@@ -30,7 +30,7 @@ export class StateMachine {
     return this.#appliedIndex;
   }
 
-  /** Differs, almost surely, where the history of applied entries differs. */
+  /** Almost certainly differs if the applied entries differ. */
   get hash(): number {
     return this.#hash;
   }
@@ -56,7 +56,7 @@ export class StateMachine {
     this.#hash = (Math.imul(mixed, 0xc2b2ae35) ^ (mixed >>> 15)) >>> 0;
   }
 
-  /** Its whole state, padded so that it takes more chunks to send. */
+  /** Serializes the state, padded so that it takes more chunks to send. */
   serialize(paddingBytes: number): Uint8Array {
     const size = SNAPSHOT_HEADER_BYTES + this.#registers.size * REGISTER_BYTES;
     const data = new Uint8Array(size + paddingBytes);

@@ -1,12 +1,12 @@
-// Which faults a seed has, and how bad they are. Leaving most of them out of most runs finds more
-// than putting all into all (swarm testing, Groce et al. 2012): faults mask each other.
+// Chooses a seed's faults and their severity. Faults mask each other, so omitting most of them from most runs
+// finds more bugs than always enabling all (swarm testing, Groce et al. 2012).
 import { type DiskConditions, HEALTHY_DISK } from "./disk.js";
 import { type TimeUs, US_PER_MS, US_PER_S } from "./event-queue.js";
 import type { LastingCuts } from "./lasting-cuts.js";
 import { HEALTHY_NETWORK, type NetworkConditions } from "./network.js";
 import type { Prng } from "./prng.js";
 
-/** Something that comes again and again, and lasts a while each time. */
+/** The mean interval and duration of a recurring fault. */
 export interface Recurring {
   readonly meanEveryUs: TimeUs;
   readonly meanForUs: TimeUs;
@@ -40,25 +40,25 @@ export interface Swarm {
   readonly meanApplyUs: TimeUs;
 
   readonly crashes: Recurring | undefined;
-  /** The others learn of a crash by connections that are refused. */
+  /** Whether other nodes detect a crash through refused connections. */
   readonly rejectsAfterCrash: boolean;
-  /** All nodes at once, as when the power fails. */
+  /** All nodes crash at once, as in a power failure. */
   readonly blackouts: Recurring | undefined;
   readonly pauses: Recurring | undefined;
   readonly partitions: Recurring | undefined;
-  /** One way of one link. */
+  /** Cuts of one direction of one link. */
   readonly oneWayCuts: Recurring | undefined;
   /** One node's links go down and up many times a second. */
   readonly flapping: Recurring | undefined;
-  /** Largest factor between a node's clock and the true one; 1 for no skew. */
+  /** Maximum ratio between a node's clock rate and the true one. 1 means no skew. */
   readonly maxClockSkew: number;
-  /** Packets of the past come again, also from terms long gone. */
+  /** Mean interval between replays of old packets, including ones from much earlier terms. */
   readonly replayEveryUs: TimeUs | undefined;
   readonly bitRotEveryUs: TimeUs | undefined;
   readonly chunkCorruptionProbability: number;
   readonly membershipChangeEveryUs: TimeUs | undefined;
   readonly transferEveryUs: TimeUs | undefined;
-  /** Campaigns, changes of priority and unreachable reports out of the blue. */
+  /** Mean interval between spontaneous campaigns, priority changes and unreachable reports. */
   readonly nudgeEveryUs: TimeUs | undefined;
 
   readonly clients: number;
@@ -69,7 +69,7 @@ export interface Swarm {
   readonly maxPaddingBytes: number;
   readonly timeoutUs: TimeUs;
 
-  /** After all other faults, in a cluster that has recovered from them. */
+  /** Applied after the cluster has recovered from all other faults. */
   readonly lastingCuts: LastingCuts | undefined;
 }
 
@@ -82,7 +82,6 @@ const FAULTS_FOR_US = 30 * US_PER_S;
 const TICK_US = 50 * US_PER_MS;
 const LARGE = 1 << 20;
 
-/** The faults of a seed. */
 export const chooseSwarm = (prng: Prng, overrides: SwarmOverrides = {}): Swarm => {
   const sometimes = <T>(probability: number, value: () => T): T | undefined => {
     const chosen = value();

@@ -1,10 +1,10 @@
-// Shapes of partitions are what their names say.
+// Tests which links each partition shape cuts.
 import { describe, expect, it } from "vitest";
 import { isApart, type Shape } from "./topology.js";
 
 const SIZE = 5;
 
-/** Links that are down, as "0-1". */
+/** Returns the links that are down, formatted as "0-1". */
 const down = (shape: Shape): readonly string[] => {
   const links: string[] = [];
   for (let left = 0; left < SIZE; left += 1) {
@@ -25,7 +25,7 @@ describe("of five servers", () => {
     ["chain", "0-2 0-3 0-4 1-3 1-4 2-4"],
     ["star", "1-2 1-3 1-4 2-3 2-4 3-4"],
     ["link", "0-1"],
-  ])("%s leaves all links but %s", (shape, links) => {
+  ])("%s cuts exactly %s", (shape, links) => {
     expect(down(shape).join(" ")).toBe(links);
   });
 });

@@ -1,19 +1,19 @@
-// Which links are down at once: shapes of partitions, whole and partial, over servers in some order.
+// Defines the shapes of full and partial partitions over an ordered list of servers.
 
 /**
- * Over servers numbered in order:
- *  - "alone": the first from all others;
- *  - "halves": the first half from the others;
- *  - "ring": each reaches its two neighbours (all, where there are three);
- *  - "chain": the same, and the first and the last are no neighbours (Omni-Paxos, figure 1c);
- *  - "star": all reach the first, and nobody else (figures 1a and 1b);
- *  - "link": one link is down, between the first and the second (etcd at Cloudflare, 2020).
+ * Shapes over ordered servers:
+ * - "alone": the first is isolated.
+ * - "halves": the first half is cut off from the rest.
+ * - "ring": each reaches its two neighbours, which is all of them if there are three.
+ * - "chain": a ring without the link between the first and last (Omni-Paxos, figure 1c).
+ * - "star": each reaches only the first (figures 1a and 1b).
+ * - "link": only the link between the first and second is down (etcd at Cloudflare, 2020).
  */
 export type Shape = "alone" | "halves" | "ring" | "chain" | "star" | "link";
 
 export const SHAPES: readonly Shape[] = ["alone", "halves", "ring", "chain", "star", "link"];
 
-/** Is the link between two different places down? */
+/** Whether the link between two different positions is down. */
 export const isApart = (shape: Shape, left: number, right: number, size: number): boolean => {
   const near = Math.min(left, right);
   const far = Math.max(left, right);

@@ -1,5 +1,5 @@
-// What happened, twice: as a hash, so that two runs can be compared, and as lines to read, which
-// cost nothing unless someone listens.
+// Records a run as a hash, for comparing runs, and as readable lines, which are built only if there is a
+// listener.
 import type { Message, Ready, VoteResponse, Write } from "../../src/raft/core/index.js";
 import { US_PER_MS, type EventQueue } from "./event-queue.js";
 import { describeMembership } from "./membership-rules.js";
@@ -22,7 +22,7 @@ export class Trace {
     return (this.#hash >>> 0).toString(16).padStart(8, "0");
   }
 
-  /** Number of things that happened to nodes. */
+  /** Number of recorded events. */
   get count(): number {
     return this.#count;
   }
@@ -31,7 +31,7 @@ export class Trace {
     return this.#listener !== undefined;
   }
 
-  /** Something happened: a name for the kind of it, and two numbers that tell it from others. */
+  /** Records an event by its kind and two numbers that identify it. */
   note(kind: string, first: number, second: number): void {
     this.#count += 1;
     let hash = Math.imul(this.#hash ^ kind.charCodeAt(0), 0x01000193);
@@ -41,7 +41,7 @@ export class Trace {
     this.#hash = Math.imul(hash ^ this.#events.now, 0x01000193) ^ (hash >>> 13);
   }
 
-  /** A line for the reader; `text` is called only where there is one. */
+  /** Emits a readable line. `text` is called only if there is a listener. */
   say(node: string, text: () => string): void {
     if (this.#listener === undefined) return;
     const ms = (this.#events.now / US_PER_MS).toFixed(1).padStart(9);
@@ -121,7 +121,7 @@ export const describeWrite = (write: Write): string => {
   return `write #${write.sequence}${hard}${log}${chunk}`;
 };
 
-/** Lines for what a batch says beside its messages and its write. */
+/** Describes the parts of a batch other than its messages and write. */
 export const describeReady = (ready: Ready): readonly string[] => {
   const lines: string[] = [];
   const { softState, membership, restore, committed } = ready;

@@ -1,6 +1,6 @@
-// What a checker throws: a promise of the protocol, or of the contract with its driver, is broken.
+// Defines the error that a checker throws when a protocol invariant or the driver contract is violated.
 
-/** The promises, by the names under which a failing seed reports them. */
+/** The names under which a failing seed reports invariants. */
 export type Rule =
   | "election safety"
   | "one vote a term"

@@ -1,18 +1,18 @@
-// How a node answers any of its calls to whoever comes: let in, or refused.
+// Probes whether a node accepts or rejects a caller for any gRPC method.
 import { type ChannelCredentials, Client, credentials, Metadata, status } from "@grpc/grpc-js";
 import { readFileSync } from "node:fs";
 import type { Holder } from "../../src/security/tls/certificate-files.js";
 import type { TestCertificates } from "./certificates.js";
 
 const CLIENT = { role: "client" } as const;
-/** The last one after too many wrong tokens. */
+/** RESOURCE_EXHAUSTED is returned after too many wrong tokens. */
 const REJECTED = new Set([
   status.UNAUTHENTICATED,
   status.PERMISSION_DENIED,
   status.RESOURCE_EXHAUSTED,
 ]);
 
-/** Whoever comes to a node: what he shows, and whether he trusts what is shown to him does not matter here. */
+/** Returns channel credentials that present the holder's certificate and do not verify the server's. */
 export function channelWith(certificates: TestCertificates | undefined, holder: Holder = CLIENT) {
   const trusting = { rejectUnauthorized: false, checkServerIdentity: () => undefined };
   if (certificates === undefined) return credentials.createSsl(null, null, null, trusting);
@@ -21,8 +21,8 @@ export function channelWith(certificates: TestCertificates | undefined, holder: 
 }
 
 /**
- * How a node answers a call: the name of the status that refuses it, or "let in". What is sent cannot be read,
- * so that nothing is done by it.
+ * Returns the name of the rejecting status, or "let in". The request is malformed on purpose, so that the call
+ * has no effect.
  */
 export async function responseTo(
   address: string,
@@ -35,7 +35,7 @@ export async function responseTo(
   const call = client.makeBidiStreamRequest(`/${path}`, unreadable, unreadable, metadata, {
     deadline: Date.now() + 10_000,
   });
-  // What is served to the end, or is never over, has answered with its headers.
+  // Response headers show that the call was accepted, even if it never finishes.
   const letIn = new Promise<status>((resolve) => {
     call.once("metadata", () => resolve(status.OK));
   });

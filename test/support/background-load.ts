@@ -1,5 +1,4 @@
-// Clients that go on submitting while a test does harm to the mesh; what they were answered is in the
-// history.
+// Keeps submitting tasks while a test injects faults, and records the responses in the history.
 import { setTimeout as pause } from "node:timers/promises";
 import type { MeshHistory } from "./mesh-history.js";
 import type { MeshHttp } from "./mesh-http.js";
@@ -14,7 +13,7 @@ export class BackgroundLoad {
   readonly #clients: Promise<void>[];
   #stopped = false;
 
-  /** @param task what each submission asks for */
+  /** @param task the body of each submission */
   constructor(http: MeshHttp, history: MeshHistory, task: Readonly<Record<string, unknown>>) {
     this.#http = http;
     this.#history = history;
@@ -22,7 +21,7 @@ export class BackgroundLoad {
     this.#clients = Array.from({ length: CLIENTS }, () => this.#submit());
   }
 
-  /** Submits no more; resolves when all that was submitted is answered. */
+  /** Stops submitting. Resolves when every submission has a response. */
   async stop(): Promise<void> {
     this.#stopped = true;
     await Promise.all(this.#clients);

@@ -1,4 +1,4 @@
-// Certificates of a mesh in a folder of its own, made as `taskmesh certs` makes them.
+// Creates a mesh's certificates in a temporary folder, as `taskmesh certs` does.
 import { mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -24,7 +24,7 @@ const HOSTS = ["localhost", "127.0.0.1", "::1"];
 
 export class TestCertificates {
   readonly folder = mkdtempSync(path.join(tmpdir(), "taskmesh-certificates-"));
-  /** The one that issues, and those that are trusted beside it. */
+  /** The issuing CA first, then the other trusted CAs. */
   #authorities: readonly IssuedCertificate[];
   #changes = 0;
 
@@ -36,7 +36,7 @@ export class TestCertificates {
     this.#writeAuthorities();
   }
 
-  /** With certificates for these. */
+  /** Creates a CA and a certificate for each holder. */
   static async create(
     mesh: string,
     holders: readonly Holder[] = [],
@@ -47,7 +47,7 @@ export class TestCertificates {
     return made;
   }
 
-  /** Makes, or makes anew, the certificate of one; tells where its files are. */
+  /** Issues or reissues a holder's certificate, and returns its file paths. */
   async issue(
     holder: Holder,
     span: Span = daysFromNow(90),
@@ -64,13 +64,13 @@ export class TestCertificates {
     return files;
   }
 
-  /** From now on another CA issues; the ones of before are trusted still. */
+  /** Switches to a new issuing CA. The previous CAs stay trusted. */
   async trustNewAuthority(): Promise<void> {
     this.#authorities = [await createAuthority(this.mesh, daysFromNow(90)), ...this.#authorities];
     this.#writeAuthorities();
   }
 
-  /** Only the newest CA is trusted. */
+  /** Trusts only the newest CA. */
   dropOldAuthorities(): void {
     this.#authorities = this.#authorities.slice(0, 1);
     this.#writeAuthorities();
@@ -82,7 +82,7 @@ export class TestCertificates {
     return { ca: place("ca.crt"), certificate: place(`${name}.crt`), key: place(`${name}.key`) };
   }
 
-  /** Calls a gateway with the certificate of a client, and trusts the CAs, as they are by then. */
+  /** Returns a fetch for a gateway that uses the current client certificate and CAs on each call. */
   fetch(): Promise<Fetch> {
     let read: { readonly change: number; readonly certificates: Certificates } | undefined;
     const current = (): Certificates => {
@@ -95,7 +95,7 @@ export class TestCertificates {
     return gatewayFetch(current, this.mesh);
   }
 
-  /** Calls nodes with the certificate of a client. */
+  /** Returns channel credentials with the client certificate. */
   channel(): NodeChannelCredentials {
     const holder = { role: "client" } as const;
     const files = this.filesOf(holder);

@@ -1,4 +1,4 @@
-// Flags and lines of the commands that `npm run` has for tests.
+// Flag parsing and output for the test commands of `npm run`.
 import { parseArgs, type ParseArgsConfig } from "node:util";
 
 type FlagOptions = NonNullable<ParseArgsConfig["options"]>;
@@ -7,13 +7,13 @@ export const print = (line: string): void => {
   process.stdout.write(`${line}\n`);
 };
 
-/** A wrong flag gets a line and what there is, not a stack. */
+/** Prints an error and the usage, without a stack trace, and exits. */
 export function refuse(line: string, usage: string): never {
   process.stderr.write(`${line}\n${usage}\n`);
   process.exit(2);
 }
 
-/** The flags of this process; one that there is not is refused. */
+/** Parses the process's flags and rejects unknown ones. */
 export function readFlags<Options extends FlagOptions>(options: Options, usage: string) {
   try {
     return parseArgs({ options }).values;

@@ -1,6 +1,6 @@
-// Settings of `raft` with which a test soon has snapshots, and logs without their beginning.
+// `raft` settings that make a test take snapshots and compact its log early.
 
-/** Snapshots every second or so of a load. */
+/** Takes a snapshot about once a second under load. */
 export const COMPACTING = {
   snapshotEveryEntries: 100,
   snapshotEveryBytes: 65_536,

@@ -1,11 +1,11 @@
-// A client of GET /events or GET /overview that comes back with the id of its last event, as browsers do.
+// A client of GET /events or GET /overview that reconnects with its last event id, as browsers do.
 import { setTimeout as pause } from "node:timers/promises";
 import { EventSourceParserStream } from "eventsource-parser/stream";
 import type { Frame, Happening } from "../../src/contract/resources/overview.js";
 import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 
 export interface Told {
-  /** Event id: place in the log. */
+  /** The event id, which is a position in the log. */
   readonly at: string;
   readonly id: string;
   readonly status: string;
@@ -29,13 +29,13 @@ export class EventClient {
   readonly cluster: ClusterTold[] = [];
   readonly frames: Frame[] = [];
   readonly happenings: Happening[] = [];
-  /** Times that the stream began anew because changes were no longer kept. */
+  /** Number of times that the stream was reset because the changes were no longer retained. */
   resets = 0;
   isOpen = false;
   readonly #closing = new AbortController();
   #lastId = "";
 
-  /** @param send by which it calls, where the gateway wants to be shown something */
+  /** @param send the fetch to use if the gateway requires credentials */
   constructor(url: string, send: Fetch | Promise<Fetch> = fetch) {
     this.#url = url;
     this.#fetch = send;
@@ -79,7 +79,7 @@ export class EventClient {
   }
 }
 
-/** Orders event ids by their place in the log. */
+/** Compares event ids by their position in the log. */
 export function byPlace(a: string, b: string): number {
   const [indexA = 0, positionA = 0] = a.split("-").map(Number);
   const [indexB = 0, positionB = 0] = b.split("-").map(Number);

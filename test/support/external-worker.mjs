@@ -1,5 +1,5 @@
-// A process with a worker of its own, as an application has it: the handlers of journal-handlers.mjs under the
-// name of the worker, those of them that are named. Says on its output when it is attached.
+// Runs an external worker process, as an application would, with the named handlers from journal-handlers.mjs.
+// Prints a line once it is attached.
 import { createWorker } from "../../dist/sdk/worker/index.js";
 import { handlersOf } from "./journal-handlers.mjs";
 

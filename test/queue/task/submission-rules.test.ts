@@ -1,4 +1,4 @@
-// What a submission becomes, what it is refused for, when an attempt comes back, and how it ends.
+// Tests submission defaults and validation, retry delays and attempt outcomes.
 import fc from "fast-check";
 import { ulid } from "ulid";
 import { describe, expect, test } from "vitest";
@@ -23,7 +23,7 @@ const define = (overrides: Partial<SubmitTaskRequest>, id = ulid()) =>
 const DAY_MS = 86_400_000;
 
 describe("a submission", () => {
-  test("that says nothing gets every default, resolved", () => {
+  test("with no options gets every default", () => {
     const task = define({ data: "" });
 
     expect(task).toMatchObject({
@@ -68,26 +68,26 @@ describe("a submission", () => {
     ["backoff.jitter", { backoff: { ...BACKOFF, jitter: Number.NaN } }],
     ["backoff.delayMs", { backoff: { ...BACKOFF, delayMs: DAY_MS + 1 } }],
     ["backoff.maxMs", { backoff: { ...BACKOFF, maxMs: DAY_MS + 1 } }],
-  ])("is refused naming %s where that is wrong: %j", (field, overrides) => {
+  ])("is rejected if %s is invalid: %j", (field, overrides) => {
     expect(() => define(overrides)).toThrow(
       expect.objectContaining({ code: "invalid_field", field }) as Error,
     );
   });
 
-  test("is refused where its id is no ULID", () => {
+  test("is rejected if its id is not a ULID", () => {
     expect(() => define({}, "mine")).toThrow(expect.objectContaining({ field: "id" }) as Error);
   });
 
-  test("of a time that has passed runs now", () => {
+  test("with a run time in the past runs now", () => {
     expect(define({ runAtMs: NOW_MS - 5 }).runAtMs).toBe(NOW_MS);
   });
 
-  test("is not refused for a trace that is far too long: the trace is dropped", () => {
+  test("with an oversized trace context is accepted without it", () => {
     expect(define({ traceparent: "0".repeat(100_000) }).traceparent).toBe("");
   });
 });
 
-describe("the wait before the next attempt", () => {
+describe("the retry delay", () => {
   const backoff = fc.record({
     type: fc.constantFrom(BackoffType.EXPONENTIAL, BackoffType.FIXED),
     delayMs: fc.nat(DAY_MS),
@@ -96,7 +96,7 @@ describe("the wait before the next attempt", () => {
   });
   const random = fc.double({ min: 0, max: 1, maxExcluded: true, noNaN: true });
 
-  test("is never longer than maxMs, nor than the delay with its jitter, and never below delayMs", () => {
+  test("is at least delayMs, and at most maxMs or the delay plus jitter", () => {
     fc.assert(
       fc.property(backoff, fc.integer({ min: 1, max: 1_000 }), random, (asked, attempt, dice) => {
         const factor = asked.type === BackoffType.FIXED ? 1 : 2 ** Math.min(attempt - 1, 40);
@@ -115,14 +115,14 @@ describe("the wait before the next attempt", () => {
     );
   });
 
-  test("is spread at its bound as well, below it", () => {
+  test("is still jittered at maxMs, downwards", () => {
     const asked = { ...BACKOFF, delayMs: 100, maxMs: 1_000, jitter: 1 };
     const waits = [0, 0.5, 0.999].map((dice) => retryDelayMs(asked, 20, () => dice));
 
     expect(waits).toEqual([500, 750, 1_000]);
   });
 
-  test("doubles with each attempt up to its bound", () => {
+  test("doubles with each attempt up to maxMs", () => {
     const asked = { ...BACKOFF, jitter: 0, delayMs: 100, maxMs: 500 };
     const waits = [1, 2, 3, 4, 1_000].map((attempt) => retryDelayMs(asked, attempt, () => 0));
 
@@ -130,14 +130,14 @@ describe("the wait before the next attempt", () => {
   });
 });
 
-describe("the end of an attempt", () => {
+describe("the outcome of an attempt", () => {
   const losses = { maxLosses: 3, maxLapses: 5, delayMs: 1_000, maxDelayMs: 3_000 };
   const rules = { losses, nowMs: NOW_MS, random: () => 0 };
   const error = { name: "E", message: "m", stack: "" };
   const failure = { error, retryable: true, timedOut: false };
   const failed = (retryable: boolean) =>
     taskReport("a", 7, { $case: "failure", value: { ...failure, retryable } });
-  test("a failure that says when to try again is followed by another attempt then", () => {
+  test("a failure with retryAfterMs is retried after that delay", () => {
     const report = failed(true);
     const outcome = { $case: "failure", value: { ...failure, retryAfterMs: 90_000 } } as const;
 
@@ -203,7 +203,7 @@ describe("the end of an attempt", () => {
     ["set back while it ran", 20, -60_000, 0, 0],
     ["set forward while it ran", 20, 400 * DAY_MS, 0, 100],
   ])(
-    "is when log time bears it out, where the worker's clock is %s",
+    "has timestamps within log time if the worker's clock is %s",
     (_clock, started, finished, expectedStart, expectedEnd) => {
       const running = { ...runningTask("a", 7), assignedAtMs: NOW_MS };
       const report = {
@@ -220,14 +220,14 @@ describe("the end of an attempt", () => {
     },
   );
 
-  test("a task under which too many nodes were lost is dead", () => {
+  test("a task is dead after too many node losses", () => {
     const lost = (losses: number) =>
       outcomeOf(endingOfLoss(runningTask("a", 7, { losses }), "gone", rules, RESTARTED));
 
     expect([lost(0), lost(1), lost(2)]).toEqual(["LOST", "LOST", "dead"]);
   });
 
-  test("a lease that ran out under a process that lives is no loss of a node", () => {
+  test("an expired lease on a live process does not count as a node loss", () => {
     const many = runningTask("a", 7, { losses: 2, lapses: 3 });
 
     expect(outcomeOf(endingOfLoss(many, "lapsed", rules, LEASE_LOST))).toBe("LAPSED");
@@ -236,7 +236,7 @@ describe("the end of an attempt", () => {
     ).toBe("dead");
   });
 
-  test("goes on at once after the first loss, then waits longer each time up to a bound", () => {
+  test("retries immediately after the first loss, then backs off up to a limit", () => {
     const waits = [0, 1, 2, 3, 4].map((lapses) => {
       const kind = endingOfLoss(
         runningTask("a", 7, { lapses }),
@@ -256,8 +256,8 @@ describe("the end of an attempt", () => {
   });
 });
 
-describe("the cache of definitions", () => {
-  test("forgets the oldest past its bound, with their keys", () => {
+describe("the definition cache", () => {
+  test("evicts the oldest definitions and their keys at its size limit", () => {
     const cache = new DefinitionCache(5_000);
     for (let at = 0; at < 100; at += 1) {
       cache.add([taskDefinition(`t${at}`, { idempotencyKey: `k${at}` })]);
@@ -268,7 +268,7 @@ describe("the cache of definitions", () => {
     expect(cache.ofKey("k99", NOW_MS)?.id).toBe("t99");
   });
 
-  test("knows a key as long as its window lasts, and not longer", () => {
+  test("keeps an idempotency key until its window expires", () => {
     const cache = new DefinitionCache(5_000);
     cache.add([taskDefinition("a", { idempotencyKey: "k" })]);
 

@@ -1,4 +1,4 @@
-// What a leader remembers of its choices: that of each entry, and no more than it may.
+// Tests the leader's bounded record of the placement decision behind each entry.
 import { describe, expect, test } from "vitest";
 import { Placements } from "../../../src/queue/why/placements.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
@@ -6,7 +6,7 @@ import { NOW_MS, runningTask, workerHello } from "../../support/queue-fixtures.j
 
 const POLICY = "least-loaded";
 
-/** Two tasks for n1, and what is left free after that. */
+/** A decision that assigns two tasks to n1 and leaves the given numbers of slots free. */
 function decided(...freeSlots: number[]) {
   const workers = new WorkerDirectory(1_000, 0, 500);
   const openings = freeSlots.map((slots, at) => ({
@@ -18,7 +18,7 @@ function decided(...freeSlots: number[]) {
 }
 
 describe("the leader's placements", () => {
-  test("say of an entry when it was made, for how many tasks, and which nodes there were", () => {
+  test("record an entry's time, task count and candidate nodes", () => {
     const placements = new Placements();
     placements.record(7, NOW_MS, "weighted", decided(0, 1));
 
@@ -35,7 +35,7 @@ describe("the leader's placements", () => {
     expect(placements.of(8)).toBeUndefined();
   });
 
-  test("are those of the newest entries", () => {
+  test("are kept for the newest entries only", () => {
     const placements = new Placements(3);
     for (let index = 1; index <= 5; index += 1)
       placements.record(index, NOW_MS, POLICY, decided(1));
@@ -44,7 +44,7 @@ describe("the leader's placements", () => {
     expect(known).toEqual([3, 4, 5]);
   });
 
-  test("are fewer where there are many nodes, but never none", () => {
+  test("cover fewer entries if there are many nodes, but at least one", () => {
     const placements = new Placements(100, 5);
     placements.record(1, NOW_MS, POLICY, decided(1, 1, 1));
     placements.record(2, NOW_MS, POLICY, decided(1, 1, 1));

@@ -1,4 +1,4 @@
-// Why a task does not run: each cause is told, with what it is about, and none that does not hold.
+// Tests that every reason why a task is waiting is reported with its details, and no other.
 import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
@@ -53,14 +53,14 @@ function waiting(more: Partial<Task>): Task {
 const limits = (more: object) => ({ concurrency: 0, rate: undefined, weight: 1, ...more });
 
 describe("a pending task", () => {
-  test("that nothing holds up is next", () => {
+  test("is next if nothing blocks it", () => {
     const { attach, codes } = leader();
     attach("n1");
 
     expect(codes()).toEqual(["next"]);
   });
 
-  test("is held up by its queue: paused, full, and out of starts, all at once", () => {
+  test("reports its queue's pause, concurrency limit and rate limit together", () => {
     const { attach, gates, codes, only } = leader();
     attach("n1");
     const rate = { count: 1, perMs: 60_000, burst: 1 };
@@ -89,7 +89,7 @@ describe("a pending task", () => {
     expect(only()).toMatchObject({ code: "queue_concurrency", count: 1, limit: 1 });
   });
 
-  test("finds no live node with its type, and hears what became of those that have it", () => {
+  test("reports that no active node handles its type, with the state of the inactive ones", () => {
     const { attach, workers, only } = leader();
     attach("n1");
     attach("n2", { types: ["mail"] });
@@ -107,7 +107,7 @@ describe("a pending task", () => {
     });
   });
 
-  test("finds no live node with its labels, and hears which are missing where", () => {
+  test("reports which labels each node lacks", () => {
     const { attach, only } = leader();
     attach("n1", { labels: ["eu"] });
     attach("n2", { labels: ["gpu"] });
@@ -117,7 +117,7 @@ describe("a pending task", () => {
       message: 'no active worker that handles "process" has the label arm',
       missingLabels: ["arm"],
     });
-    // given each label is there, but never both
+    // given each label is on some node, but no node has both
     expect(only({ requires: ["gpu", "eu"] })).toMatchObject({
       code: "no_node_with_labels",
       message:
@@ -130,7 +130,7 @@ describe("a pending task", () => {
     });
   });
 
-  test("finds those nodes full that could take it, whatever others have free", () => {
+  test("reports that the eligible nodes are full, even if others have free slots", () => {
     const { attach, only } = leader();
     attach("n1", { labels: ["gpu"], concurrency: 2 }, 2);
     attach("n2");
@@ -142,7 +142,7 @@ describe("a pending task", () => {
     });
   });
 
-  test("waits for Redis only where it is not at hand", () => {
+  test("waits for Redis only if it is not in memory", () => {
     const { attach, seen, codes, only } = leader();
     attach("n1");
     seen.state = AWAY;
@@ -164,7 +164,7 @@ describe("a pending task", () => {
     expect(codes()).toEqual(["redis_behind"]);
   });
 
-  test("hears how many come first", () => {
+  test("reports how many tasks are ahead of it", () => {
     const { attach, gates, told, codes } = leader();
     attach("n1");
     const standing = { ...IN_STEP, ahead: 12 };
@@ -177,7 +177,7 @@ describe("a pending task", () => {
     ]);
   });
 
-  test("that is being given to a node hears by which entry, and no other reason", () => {
+  test("that is being assigned reports only the index of that entry", () => {
     const { gates, seen, only } = leader();
     gates.configure({ name: "default", paused: true, limits: undefined, configured: undefined }, 1);
     seen.claimedAt = 10;
@@ -189,7 +189,7 @@ describe("a pending task", () => {
 describe("a scheduled task", () => {
   const scheduled = { status: TaskStatus.SCHEDULED };
 
-  test("waits for its time", () => {
+  test("waits for its run time", () => {
     const { only } = leader();
 
     expect(only({ ...scheduled, runAtMs: NOW_MS + 5 })).toMatchObject({
@@ -211,7 +211,7 @@ describe("a scheduled task", () => {
     });
   });
 
-  test("waits for other tasks, and for its time as well", () => {
+  test("waits for both its dependencies and its run time", () => {
     const { codes, only } = leader();
 
     expect(only({ ...scheduled, waitsFor: ["b", "c"] })).toMatchObject({
@@ -224,7 +224,7 @@ describe("a scheduled task", () => {
     ]);
   });
 
-  test("whose time has come waits for the entry that says so, or for Redis", () => {
+  test("that is due waits to be promoted, or for Redis", () => {
     const { codes, seen } = leader();
     seen.inMemory = false;
     expect(codes(scheduled)).toEqual(["due"]);

@@ -1,5 +1,4 @@
-// What an acknowledgement vouches for, and for how long: neither more than was found to match, nor in
-// another term than the one in which it was given.
+// Tests that an acknowledgement covers only the entries known to match, and only in its own term.
 import { expect, it } from "vitest";
 import { logIndex, term } from "../../../src/raft/core/index.js";
 import { A, B, C, elect, start, work } from "../../support/raft-lone-server.js";
@@ -13,14 +12,14 @@ const acknowledge = (from: NodeId, inTerm: number, index: number): Message => ({
   result: { success: true, matchIndex: logIndex(index) },
 });
 
-it("an acknowledgement of a former term does not count for a leader that was elected again", () => {
+it("a re-elected leader ignores an acknowledgement from an earlier term", () => {
   // given a leader of term 1 with entries up to 10
   const server = start([], 0);
   elect(server);
   server.core.propose(Array.from({ length: 9 }, () => new Uint8Array(1)));
   work(server);
   expect(server.core.status()).toMatchObject({ role: "leader", term: 1, lastIndex: 10, commit: 0 });
-  // and then one of term 2, who drops all after 5
+  // and a leader of term 2 that truncates everything after 5
   server.core.step({
     kind: "append-request",
     from: C,
@@ -32,14 +31,14 @@ it("an acknowledgement of a former term does not count for a leader that was ele
     leaderCommit: logIndex(0),
   });
   work(server);
-  // when it leads again, in term 3, and B's acknowledgement of 10 in term 1 arrives
+  // when the first leader is re-elected in term 3, and B's term 1 acknowledgement of 10 arrives
   elect(server);
   server.core.propose(Array.from({ length: 3 }, () => new Uint8Array(1)));
   work(server);
   expect(server.core.status()).toMatchObject({ role: "leader", term: 3, lastIndex: 10 });
   server.core.step(acknowledge(B, 1, 10));
   work(server);
-  // then nothing is known of B's log, and nothing is committed
+  // then B's match index stays 0, and nothing is committed
   const { commit, peers } = server.core.status();
   expect(commit).toBe(0);
   expect(peers.find(({ id }) => id === B)).toMatchObject({ match: 0 });
@@ -48,10 +47,10 @@ it("an acknowledgement of a former term does not count for a leader that was ele
   expect(server.core.status().commit).toBe(10);
 });
 
-it("a follower acknowledges what was found to match, not the end of its log", () => {
-  // given a log that goes on with entries of another leader
+it("a follower acknowledges the last matching entry, not the end of its log", () => {
+  // given a log that ends with entries from another leader
   const server = start([1, 1, 1, 2, 2], 3);
-  // when an append ends before them, with an entry that is there
+  // when an append ends before them, with an entry that the follower already has
   server.core.step({
     kind: "append-request",
     from: B,
@@ -62,13 +61,13 @@ it("a follower acknowledges what was found to match, not the end of its log", ()
     entries: [{ index: logIndex(3), term: term(1), kind: "command", data: new Uint8Array(1) }],
     leaderCommit: logIndex(0),
   });
-  // then it vouches for no more than that
+  // then it acknowledges only up to that entry
   expect(work(server)).toMatchObject([
     { kind: "append-response", result: { success: true, matchIndex: 3 } },
   ]);
 });
 
-it("an acknowledgement in a former term does not pass for one in this", () => {
+it("a follower acknowledges the same index again in a new term", () => {
   const server = start([1, 1, 1], 1);
   const probe = (from: NodeId, inTerm: number): Message => ({
     kind: "append-request",
@@ -82,9 +81,9 @@ it("an acknowledgement in a former term does not pass for one in this", () => {
   });
   server.core.step(probe(B, 1));
   work(server);
-  // when the next leader probes, and tells of a commit along with it
+  // when the next leader sends a probe that also advances the commit index
   server.core.step(probe(C, 2));
-  // then it is answered at once
+  // then the follower responds immediately
   expect(work(server)).toMatchObject([
     { kind: "append-response", to: C, term: 2, result: { success: true, matchIndex: 3 } },
   ]);

@@ -1,4 +1,4 @@
-// A voter that refuses a candidate for its log: when it offers its own, and what it sends.
+// Tests when a voter offers its log to a candidate that is behind, and what it sends.
 import { describe, expect, it } from "vitest";
 import { logIndex, term } from "../../../src/raft/core/index.js";
 import { A, B, C, start, work } from "../../support/raft-lone-server.js";
@@ -36,7 +36,7 @@ describe("a voter", () => {
     transfer: false,
   };
 
-  it("offers its log to a candidate whose log is behind, and sends what follows", () => {
+  it("offers its log to a candidate that is behind, and sends the missing entries", () => {
     const server = start([1, 2], TERM);
     server.core.step(preVote);
     server.core.step(request);
@@ -46,7 +46,7 @@ describe("a voter", () => {
     ]);
   });
 
-  it("offers nothing to a candidate whose log is as good", () => {
+  it("offers nothing to a candidate whose log is up to date", () => {
     const server = start([1], TERM);
     server.core.step({ ...preVote, term: term(TERM) });
     expect(work(server)).toMatchObject([{ granted: false, offersLog: false }]);
@@ -63,7 +63,7 @@ describe("a voter", () => {
     expect(server.core.status()).toMatchObject({ term: TERM, leader: C });
   });
 
-  it("neither offers nor sends its log while a snapshot takes its place", () => {
+  it("neither offers nor sends its log while it installs a snapshot", () => {
     const server = start([1, 2], TERM, { preVote: false, checkQuorum: false });
     const data = new Uint8Array(4);
     const membership = membershipOf([A, B, C]);
@@ -83,7 +83,7 @@ describe("a voter", () => {
     expect(server.core.ready().messages).toMatchObject([{ offersLog: false }]);
   });
 
-  it("points a candidate to where its log may match", () => {
+  it("returns a hint of where the candidate's log may match", () => {
     const server = start([1, 1, 3], TERM);
     server.core.step({ ...request, prevLogIndex: logIndex(7), prevLogTerm: term(2) });
     server.core.step({ ...request, prevLogIndex: logIndex(1), prevLogTerm: term(0) });

@@ -1,5 +1,4 @@
-// A candidate that was refused for its log and asks the voter for the rest, message by message: what is
-// adopted, when, and what that does not count for.
+// Tests catch-up, in which a candidate that is behind fetches the missing entries from a voter.
 import { describe, expect, it } from "vitest";
 import { encodeMembership, logIndex, term } from "../../../src/raft/core/index.js";
 import { A, B, C, done, entry, type Server, start, work } from "../../support/raft-lone-server.js";
@@ -8,7 +7,7 @@ import type { CatchUpResponse, Entry, Message } from "../../../src/raft/core/ind
 
 const TERM = 3;
 
-/** A campaigns, and B refuses and offers its log. Returns what A sends then. */
+/** A campaigns, and B denies the vote and offers its log. Returns the messages that A then sends. */
 function refused(server: Server): readonly Message[] {
   server.core.campaign();
   work(server);
@@ -52,15 +51,15 @@ const heartbeat: Message = {
   readRound: 0,
 };
 
-describe("a candidate that was refused for its log", () => {
-  it("asks the voter for what follows its own", () => {
+describe("a candidate that was denied a vote because its log is behind", () => {
+  it("asks the voter for the entries after its own", () => {
     const server = start([1, 1], TERM);
     expect(refused(server)).toMatchObject([
       { kind: "catch-up-request", to: B, term: TERM, prevLogIndex: 2, prevLogTerm: 1 },
     ]);
   });
 
-  it("asks nobody where that is turned off", () => {
+  it("sends no request if catch-up is disabled", () => {
     expect(refused(start([1, 1], TERM, { catchUp: false }))).toEqual([]);
   });
 
@@ -74,7 +73,7 @@ describe("a candidate that was refused for its log", () => {
     expect(new Set(messages.map(({ kind }) => kind))).toEqual(new Set(["vote-request"]));
   });
 
-  it("asks for votes with what it adopted once that is on its disk", () => {
+  it("requests votes with the adopted entries once they are persisted", () => {
     const server = start([1], TERM);
     refused(server);
     server.core.step(answer(1, 1, [entry(2, 1)]));
@@ -87,8 +86,8 @@ describe("a candidate that was refused for its log", () => {
     ]);
   });
 
-  it("does not take an earlier write for the one that it waits for", () => {
-    // given a write of a new term that is under way
+  it("does not mistake an earlier write for that of the adopted entries", () => {
+    // given an in-flight write of a new term
     const server = start([1], TERM);
     const candidacy = { preVote: false, lastLogIndex: logIndex(0), lastLogTerm: term(0) };
     const inNewTerm = { from: B, to: A, term: term(TERM + 1) };
@@ -112,7 +111,7 @@ describe("a candidate that was refused for its log", () => {
     expect(server.core.status()).toMatchObject({ role: "pre-candidate", persistedIndex: 2 });
   });
 
-  it("adopts nothing before it ends more up to date than the own log", () => {
+  it("adopts nothing until the fetched log is more up to date than its own", () => {
     const server = start([1, 2, 2], TERM);
     refused(server);
     server.core.step(answer(3, 2, conflict(3, 1)));
@@ -125,8 +124,8 @@ describe("a candidate that was refused for its log", () => {
     expect(server.disk.all().map((each) => each.term)).toEqual([1, 1, 1, 1, 3]);
   });
 
-  it("drops entries only in a term in which it has acknowledged none", () => {
-    // given a leader of this term, who knows that entries 1 and 2 are on this disk
+  it("truncates its log only in a term in which it has acknowledged no entries", () => {
+    // given a leader of this term that knows that entries 1 and 2 are on this disk
     const server = start([1, 2], TERM);
     server.core.step({
       kind: "append-request",
@@ -139,17 +138,17 @@ describe("a candidate that was refused for its log", () => {
       leaderCommit: logIndex(0),
     });
     expect(work(server)).toMatchObject([{ kind: "append-response", result: { matchIndex: 2 } }]);
-    // when entry 2 gives way to a voter's
+    // when a voter's entry replaces entry 2
     refused(server);
     server.core.step(answer(2, 2, conflict(2, 1)));
     server.core.step(answer(1, 1, [entry(2, 3)]));
     work(server);
-    // then that leader can no longer tell it that 2 is committed
+    // then that leader can no longer advance its commit index to 2
     server.core.step({ ...heartbeat, commit: logIndex(2) });
     expect(server.core.status()).toMatchObject({ term: TERM + 1, commit: 0 });
   });
 
-  it("takes the configurations of what it adopts, and forgets those that gave way", () => {
+  it("uses the configurations in adopted entries, and drops the truncated ones", () => {
     const config = (index: number, entryTerm: number, ids: (typeof A)[]): Entry => ({
       ...entry(index, entryTerm),
       kind: "membership",
@@ -179,7 +178,7 @@ describe("a candidate that was refused for its log", () => {
     ["holds nothing", [answer(2, 1, [])]],
     ["is of a former term", [{ ...answer(2, 1, [entry(3, 2)]), term: term(TERM - 1) }]],
     ["points to no entry before", [answer(2, 1, conflict(2, 1))]],
-  ])("adopts nothing of an answer that %s", (_, messages) => {
+  ])("ignores a response that %s", (_, messages) => {
     const server = start([1, 1], TERM);
     refused(server);
     for (const message of messages) server.core.step(message);
@@ -187,13 +186,13 @@ describe("a candidate that was refused for its log", () => {
     expect(server.core.status()).toMatchObject({ lastIndex: 2, term: TERM });
   });
 
-  it("stops where the answer could be no log of a server in that term", () => {
+  it("throws if the response is not a valid log for that term", () => {
     const server = start([1, 1], TERM);
     refused(server);
     expect(() => server.core.step(answer(2, 1, [entry(3, TERM + 1)]))).toThrow("out of order");
   });
 
-  it("gives up a log of which too much would have to be kept aside", () => {
+  it("abandons a catch-up that would buffer more than maxCatchUpBytes", () => {
     const server = start([1, 2], TERM, { maxCatchUpBytes: 60 });
     refused(server);
     server.core.step(answer(2, 2, conflict(2, 1)));
@@ -204,7 +203,7 @@ describe("a candidate that was refused for its log", () => {
     expect(work(server)).toEqual([]);
   });
 
-  it("does not campaign with what it adopted where a leader came meanwhile", () => {
+  it("does not campaign after catch-up if a leader has appeared", () => {
     const server = start([1], TERM);
     refused(server);
     server.core.step(answer(1, 1, [entry(2, 1)]));
@@ -214,7 +213,7 @@ describe("a candidate that was refused for its log", () => {
     expect(server.core.status()).toMatchObject({ role: "follower", leader: C, lastIndex: 2 });
   });
 
-  it("does not campaign with what it adopted where it gave its vote meanwhile", () => {
+  it("does not campaign after catch-up if it has voted in the meantime", () => {
     const server = start([1], TERM);
     refused(server);
     server.core.step(answer(1, 1, [entry(2, 1)]));

@@ -1,4 +1,4 @@
-// What no correct cluster sends stops the server; what faults may bring does not.
+// Tests that impossible messages stop the server, and that messages caused by faults do not.
 import { describe, expect, it } from "vitest";
 import {
   InvariantViolation,
@@ -36,7 +36,7 @@ function append(change: Partial<AppendRequest>): AppendRequest {
   };
 }
 
-/** A follower in term 3 whose log is 1, 1, 2, the first two committed. */
+/** A follower in term 3 whose log has terms 1, 1, 2, with commit index 2. */
 function follower(): RaftCore {
   const disk = new ScenarioDisk();
   disk.prepare([term(1), term(1), term(2)], term(3), undefined);
@@ -82,16 +82,16 @@ describe("a server stops", () => {
     expect(stepAll).toThrow(InvariantViolation);
   });
 
-  it("when it is told that a write is done which was not next", () => {
+  it("when a write is reported as persisted out of order", () => {
     expect(() => follower().persisted(1)).toThrow(InvariantViolation);
   });
 
-  it("when it is told to have applied what was not handed out", () => {
+  it("when an entry is reported as applied before it was delivered", () => {
     expect(() => follower().applied(logIndex(2))).toThrow(InvariantViolation);
   });
 });
 
-describe("a server goes on", () => {
+describe("a server continues", () => {
   it.each<[string, Message]>([
     ["when a message is for another server", { ...append({}), to: C }],
     ["when an append is from a former term", append({ term: term(2) })],

@@ -1,5 +1,5 @@
-// While the disk replaces the log by a snapshot that came in, and the core is not told yet, nobody
-// may ask the disk for what stood there before.
+// Tests the window in which a snapshot has replaced the log on disk, but the core has not been notified. The
+// core must not read the old entries in that window.
 import { expect, it } from "vitest";
 import { logIndex, nodeId, RaftCore, term } from "../../../src/raft/core/index.js";
 import { membershipOf } from "../../support/raft-scenario-cluster.js";
@@ -9,7 +9,7 @@ import type { Message, Term, Write } from "../../../src/raft/core/index.js";
 const [A, B, C] = [nodeId("A"), nodeId("B"), nodeId("C")];
 const MEMBERSHIP = membershipOf([A, B, C]);
 
-/** A server with a log of some entries, committed up to `commit`, that hands out one at a time. */
+/** Starts a server whose log is committed up to `commit`. It delivers one committed entry at a time. */
 function start(commit: number, entries = 3): { core: RaftCore; disk: ScenarioDisk } {
   const disk = new ScenarioDisk();
   disk.prepare(Array<Term>(entries).fill(term(1)), term(1), undefined);
@@ -43,7 +43,7 @@ const wholeSnapshot: Message = {
   done: true,
 };
 
-/** The disk holds the snapshot and nothing else; the core has not heard of that. */
+/** Replaces the log on disk with the snapshot, without notifying the core. */
 function replaceOnDisk(core: RaftCore, disk: ScenarioDisk): Write {
   core.step(wholeSnapshot);
   const { write } = core.ready();
@@ -52,7 +52,7 @@ function replaceOnDisk(core: RaftCore, disk: ScenarioDisk): Write {
   return write;
 }
 
-it("answers a vote request by the log that it knows", () => {
+it("responds to a vote request without reading the replaced log", () => {
   const { core, disk } = start(0);
   replaceOnDisk(core, disk);
 
@@ -70,7 +70,7 @@ it("answers a vote request by the log that it knows", () => {
   expect(core.ready().messages).toMatchObject([{ kind: "vote-response", to: C, granted: false }]);
 });
 
-it("hands out no entries of the replaced log, and the snapshot in their place", () => {
+it("delivers the snapshot instead of the entries that it replaced", () => {
   const { core, disk } = start(3);
   expect(core.ready().committed).toHaveLength(1);
   const { sequence } = replaceOnDisk(core, disk);
@@ -82,7 +82,7 @@ it("hands out no entries of the replaced log, and the snapshot in their place", 
   expect(core.ready()).toMatchObject({ restore: { index: 10 }, committed: [] });
 });
 
-it("does not campaign: its log is about to be another one", () => {
+it("does not campaign while its log is being replaced", () => {
   const { core, disk } = start(0);
   replaceOnDisk(core, disk);
 
@@ -93,10 +93,10 @@ it("does not campaign: its log is about to be another one", () => {
   expect(core.ready().messages.filter(({ kind }) => kind === "vote-request")).toEqual([]);
 });
 
-it("takes a write behind the snapshot's for none of the entries that gave way to it", () => {
+it("does not mark replaced entries as persisted when a later write completes", () => {
   const { core, disk } = start(0, 15);
   const installs = replaceOnDisk(core, disk);
-  // given a write, of a new term, that was handed out while the log still ended at 15
+  // given a write of a new term that was issued while the log still ended at 15
   core.step({
     kind: "heartbeat",
     from: C,
@@ -113,7 +113,7 @@ it("takes a write behind the snapshot's for none of the entries that gave way to
   expect(core.status()).toMatchObject({ lastIndex: 10, persistedIndex: 10 });
 });
 
-it("hands out the end of a snapshot apart from entries", () => {
+it("writes the last snapshot chunk separately from entries", () => {
   const { core } = start(0);
   core.step({
     kind: "append-request",

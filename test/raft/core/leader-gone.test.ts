@@ -1,5 +1,4 @@
-// What a transport's news that a process has ended does: to a dead leader's followers, and where it is
-// not so.
+// Tests how followers react to true and false reports from the transport that a process has exited.
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { type NodeId, nodeId } from "../../../src/raft/core/index.js";
@@ -8,12 +7,15 @@ import { membershipOf, ScenarioCluster } from "../../support/raft-scenario-clust
 const IDS = ["1", "2", "3"].map(nodeId);
 const [FIRST = nodeId("1"), SECOND = nodeId("2"), THIRD = nodeId("3")] = IDS;
 const ELECTION_TICKS = 20;
-/** Until a heartbeat is overdue, and the spread behind that. */
+/** Ticks until a heartbeat is overdue, plus the random spread. */
 const HASTENED_TICKS = 4;
 
 type Draws = Readonly<Record<string, readonly number[]>>;
 
-/** Led by the first; from then on each server draws its own numbers, and the middle behind them. */
+/**
+ * Creates a cluster led by the first server. Each server's random source then returns its `draws`, followed by
+ * 0.5.
+ */
 function ledByFirst(draws: Draws = {}, onDraw: (by: NodeId) => void = () => undefined) {
   const cluster = new ScenarioCluster();
   const left = new Map<NodeId, number[]>();
@@ -47,7 +49,7 @@ function crashFirst(cluster: ScenarioCluster): void {
   for (const id of [SECOND, THIRD]) cluster.core(id).reportGone(FIRST);
 }
 
-describe("a leader that is gone", () => {
+describe("a leader that has exited", () => {
   it("is replaced once its heartbeat is overdue, long before an election timeout", () => {
     const cluster = ledByFirst({ [SECOND]: [0], [THIRD]: [0.9] });
 
@@ -57,8 +59,9 @@ describe("a leader that is gone", () => {
     expect(rolesOf(cluster, [SECOND, THIRD])).toEqual(["follower", "leader"]);
   });
 
-  it("is replaced as soon again where the first votes were split", () => {
-    // One draw for the first campaign, one for each step of it: the last is for the next.
+  it("is replaced just as quickly after a split vote", () => {
+    // One random number for the first campaign and one for each of its phases. The last one times the next
+    // campaign.
     const cluster = ledByFirst({ [SECOND]: [0, 0, 0], [THIRD]: [0, 0, 0.9] });
 
     crashFirst(cluster);
@@ -69,7 +72,7 @@ describe("a leader that is gone", () => {
     expect(rolesOf(cluster, [SECOND, THIRD])).toEqual(["follower", "leader"]);
   });
 
-  it("makes nobody campaign in haste for ever where nobody can win", () => {
+  it("does not cause endless fast campaigns if no server can win", () => {
     let draws = 0;
     const cluster = ledByFirst({}, (by) => (draws += by === SECOND ? 1 : 0));
     crashFirst(cluster);
@@ -79,12 +82,12 @@ describe("a leader that is gone", () => {
 
     passTime(cluster, 6 * ELECTION_TICKS);
 
-    // One draw for each election timeout, of 1.5 times its minimum.
+    // One random number per election timeout, which is 1.5 times the minimum.
     expect(draws).toBeLessThanOrEqual(4);
     expect(cluster.core(SECOND).status().role).toBe("pre-candidate");
   });
 
-  it("is waited for as ever by servers that were not told", () => {
+  it("gets the normal election timeout from servers that were not notified", () => {
     const untold = ledByFirst();
     untold.crash(FIRST);
     passTime(untold, ELECTION_TICKS - 1);
@@ -92,8 +95,8 @@ describe("a leader that is gone", () => {
   });
 });
 
-describe("a leader that is said to be gone, and lives", () => {
-  it("goes on leading, whoever is told so and how often", () => {
+describe("a live leader that is reported as gone", () => {
+  it("stays leader, whichever servers get the report and however often", () => {
     const told = fc.array(fc.record({ id: fc.constantFrom(SECOND, THIRD), ticks: fc.nat(3) }), {
       maxLength: 60,
     });
@@ -113,7 +116,7 @@ describe("a leader that is said to be gone, and lives", () => {
     );
   });
 
-  it("is given a whole election timeout again once it was heard", () => {
+  it("gets a full election timeout again after its next message", () => {
     const cluster = ledByFirst();
     cluster.core(SECOND).reportGone(FIRST);
     passTime(cluster, 1);
@@ -125,8 +128,8 @@ describe("a leader that is said to be gone, and lives", () => {
   });
 });
 
-describe("another follower that is gone", () => {
-  it("hastens nothing: the leader is given its whole election timeout", () => {
+describe("another follower that has exited", () => {
+  it("does not shorten the election timeout", () => {
     const cluster = ledByFirst();
     cluster.crash(THIRD);
     cluster.core(SECOND).reportGone(THIRD);

@@ -1,4 +1,4 @@
-// The end of the log in memory: what is dropped from it is let go of.
+// Tests that the in-memory log tail releases the entries that are dropped from it.
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { describe, expect, test } from "vitest";
@@ -15,7 +15,10 @@ const entry = (index: number): Entry => ({
   data: new Uint8Array(64),
 });
 
-/** A tail of `held` entries from which the first `dropped` were dropped, and what these carried. */
+/**
+ * Builds a tail that keeps `held` entries after dropping `dropped`. Also returns weak references to the dropped
+ * data.
+ */
 function tailWithout(dropped: number, held: number) {
   const tail = new LogTail(logIndex(1));
   const data: WeakRef<Uint8Array>[] = [];
@@ -29,16 +32,16 @@ function tailWithout(dropped: number, held: number) {
 }
 
 describe("the tail of the log", () => {
-  test("holds nothing of what was dropped from it", async () => {
+  test("keeps no reference to dropped entries", async () => {
     const { tail, data } = tailWithout(100, 10);
-    // What was made in this turn is held until its end.
+    // A WeakRef keeps its target alive until the current event loop turn ends.
     await new Promise((resolve) => setImmediate(resolve));
     collectGarbage();
     expect(data.filter((one) => one.deref() !== undefined)).toEqual([]);
     expect([tail.firstIndex, tail.lastIndex]).toEqual([101, 110]);
   });
 
-  test("goes on past the array's own compaction", () => {
+  test("returns the right entries after its array is compacted", () => {
     const { tail } = tailWithout(5_000, 3);
     expect(tail.slice(logIndex(5_001), logIndex(5_004)).map(({ index }) => index)).toEqual([
       5_001, 5_002, 5_003,

@@ -1,4 +1,4 @@
-// Configurations: how they are written, how a change is made of them, and how the log carries them.
+// Tests how configurations are encoded, changed and tracked in the log.
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import {
@@ -33,7 +33,7 @@ function entry(index: number, membership: Membership): Entry {
 }
 
 describe("a configuration", () => {
-  it("is read back as it was written", () => {
+  it("survives an encoding round trip", () => {
     const incarnation = fc.integer({ min: 1 });
     const member = fc.record(
       { id: fc.string().map(nodeId), address: fc.string(), incarnation },
@@ -55,7 +55,7 @@ describe("a configuration", () => {
   });
 
   it.each(["", "{}", '{"version":2}', '{"version":1,"voters":[["a"]]}', "null", "\xff"])(
-    "is not read from %j",
+    "is not decoded from %j",
     (text) => {
       expect(() => decodeMembership(new TextEncoder().encode(text))).toThrow(InvariantViolation);
     },
@@ -76,25 +76,25 @@ describe("a change", () => {
     ["several at once", [add("D"), add("L"), remove("A"), learn("B")], "CDL|ABC||B"],
     ["a learner more, which needs no joint step", [learn("M")], "ABC||LM|"],
     ["a learner less", [remove("L")], "ABC|||"],
-  ])("makes %s", (_, changes, expected) => {
+  ])("handles %s", (_, changes, expected) => {
     const changed = changeMembership(from, changes);
     expect(typeof changed === "string" ? changed : names(changed)).toBe(expected);
   });
 
-  it("of an address alone needs no joint step", () => {
+  it("of only an address needs no joint consensus", () => {
     const moved = { id: nodeId("B"), address: "elsewhere" };
     const changed = changeMembership(from, [{ kind: "add-voter", member: moved }]);
     expect(typeof changed === "string" ? changed : changed.voters[1]).toEqual(moved);
     expect(typeof changed === "string" ? changed : changed.outgoing).toEqual([]);
   });
 
-  it("is left with the demoted voters as learners", () => {
+  it("turns demoted voters into learners when it leaves joint consensus", () => {
     const joint = changeMembership(from, [learn("B")]);
     expect(typeof joint === "string" ? joint : names(leaveJoint(joint))).toBe("AC||LB|");
   });
 });
 
-describe("the configurations of a log", () => {
+describe("a membership log", () => {
   const [one, two, three] = [ids("A"), ids("AB"), ids("ABC")].map((voters) => membershipOf(voters));
 
   function filled(): MembershipLog {
@@ -105,18 +105,18 @@ describe("the configurations of a log", () => {
     return log;
   }
 
-  it("has the last one in force, committed or not", () => {
+  it("uses the latest configuration, committed or not", () => {
     expect(filled().current).toMatchObject({ index: 7, membership: three });
   });
 
-  it("goes back to the one before when the entry is dropped", () => {
+  it("reverts to the previous configuration when the entry is truncated", () => {
     const log = filled();
     expect(log.truncateFrom(logIndex(8))).toBe(false);
     expect(log.truncateFrom(logIndex(7))).toBe(true);
     expect(log.current).toMatchObject({ index: 3, membership: two });
   });
 
-  it("knows which one was in force at an index, for a snapshot there", () => {
+  it("returns the configuration at a snapshot's index", () => {
     const log = filled();
     expect(log.at(logIndex(2))).toEqual(one);
     expect(log.at(logIndex(6))).toEqual(two);

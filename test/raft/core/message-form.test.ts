@@ -1,4 +1,4 @@
-// What no server sends is told from what one may send, whatever its state.
+// Tests the stateless validation of Raft messages.
 import { describe, expect, test } from "vitest";
 import {
   emptyMembership,
@@ -77,7 +77,7 @@ const withMeta = (more: object): Message => ({
 const textBytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 describe("a message", () => {
-  test.each(Object.entries(SOUND))("that a server may send has no flaw: %s", (_name, message) => {
+  test.each(Object.entries(SOUND))("that a correct server can send is valid: %s", (_name, message) => {
     expect(flawOf(message)).toBeUndefined();
   });
 
@@ -111,7 +111,7 @@ describe("a message", () => {
     ["an end before the end", withMeta({ sizeBytes: 5 })],
     ["a snapshot of nothing", withMeta({ index: logIndex(0) })],
     ["a snapshot of nobody", withMeta({ membership: emptyMembership })],
-  ])("with %s has one", (_what, message) => {
+  ])("with %s is invalid", (_what, message) => {
     expect(flawOf(message)).toEqual(expect.any(String));
   });
 });

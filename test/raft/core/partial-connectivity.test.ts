@@ -1,12 +1,12 @@
-// Liveness where some links are down for good: as long as one server reaches a majority directly, the
-// cluster gets a leader that reaches one, and keeps it (Omni-Paxos, EuroSys 2023, section 2).
+// Tests liveness when some links are permanently down. If one server reaches a majority directly, the cluster
+// elects and keeps a leader that reaches a majority (Omni-Paxos, EuroSys 2023, section 2).
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { nodeId } from "../../../src/raft/core/index.js";
 import { membershipOf, ScenarioCluster } from "../../support/raft-scenario-cluster.js";
 import type { NodeId } from "../../../src/raft/core/index.js";
 
-/** Check-quorum, then a few elections that may collide. */
+/** Enough for check-quorum and a few elections with split votes. */
 const TICKS_TO_ELECT = 400;
 const TICKS_TO_KEEP = 200;
 const RUNS = 60;
@@ -36,13 +36,13 @@ function passTime(cluster: ScenarioCluster, ids: readonly NodeId[], ticks: numbe
   }
 }
 
-/** Of those that are marked, without the leader, as many as the others can do without. */
+/** Returns at most a minority of the marked servers, excluding the leader. */
 function minority(ids: readonly NodeId[], isMarked: readonly boolean[]): readonly NodeId[] {
   const others = ids.filter((_, position) => position > 0 && isMarked[position] === true);
   return others.slice(0, Math.floor((ids.length - 1) / 2));
 }
 
-/** Cut off from everyone while the leader, the first, commits. */
+/** Isolates the `absent` servers while the leader (server 1) commits entries. */
 function commitWithout(
   cluster: ScenarioCluster,
   ids: readonly NodeId[],
@@ -59,7 +59,7 @@ function commitWithout(
   cluster.heal();
 }
 
-/** Leader of the newest term. */
+/** Returns the leader with the highest term. */
 function leaderOf(cluster: ScenarioCluster, ids: readonly NodeId[]): { id: NodeId; term: number } {
   const leaders = ids
     .map((id) => cluster.core(id).status())
@@ -99,7 +99,7 @@ describe("a cluster with links that are down", () => {
         fc.pre(ids.some(reaches));
         // when time passes
         passTime(cluster, ids, TICKS_TO_ELECT);
-        // then one that reaches a majority leads, commits, and goes on leading
+        // then a server that reaches a majority is elected, commits and stays leader
         const leader = leaderOf(cluster, ids);
         expect(reaches(leader.id)).toBe(true);
         const result = cluster.core(leader.id).propose([new Uint8Array(1)]);

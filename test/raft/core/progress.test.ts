@@ -1,4 +1,4 @@
-// A follower as its leader sees it: what is sent, acknowledged, refused, and how the window moves.
+// Tests how a leader tracks a follower's replication progress and in-flight window.
 import { describe, expect, it } from "vitest";
 import { InvariantViolation, logIndex, term } from "../../../src/raft/core/index.js";
 import { InflightWindow } from "../../../src/raft/core/inflight.js";
@@ -12,7 +12,7 @@ function newProgress(next: number): Progress {
 }
 
 describe("an inflight window", () => {
-  it("is full when it holds as many messages as it may", () => {
+  it("is full at its message limit", () => {
     const window = new InflightWindow(2, 1000);
     window.add(index(3), 1);
     expect(window.isFull()).toBe(false);
@@ -21,7 +21,7 @@ describe("an inflight window", () => {
     expect(() => window.add(index(6), 1)).toThrow(InvariantViolation);
   });
 
-  it("is full when its bytes are at the limit, and takes one message beyond", () => {
+  it("accepts one message that exceeds its byte limit, and is then full", () => {
     const window = new InflightWindow(10, 100);
     window.add(index(3), 99);
     window.add(index(4), 500);
@@ -29,7 +29,7 @@ describe("an inflight window", () => {
     expect(window.bytes).toBe(599);
   });
 
-  it("frees the messages that an acknowledgement covers whole", () => {
+  it("frees only the messages that an acknowledgement fully covers", () => {
     const window = new InflightWindow(10, 100);
     window.add(index(3), 10);
     window.add(index(5), 20);
@@ -45,7 +45,7 @@ describe("an inflight window", () => {
   });
 });
 
-describe("a follower that is probed", () => {
+describe("a follower in probe state", () => {
   it("is sent one append at a time", () => {
     const progress = newProgress(5);
     progress.noteSent(index(6), 20, index(4));
@@ -53,7 +53,7 @@ describe("a follower that is probed", () => {
     expect(progress.next).toBe(5);
   });
 
-  it("goes back to the leader's guess when it refuses, and is probed there", () => {
+  it("is probed at the leader's estimate after a rejection", () => {
     const progress = newProgress(10);
     progress.noteSent(index(10), 20, index(0));
     expect(progress.maybeBackUp(index(9), index(4))).toBe(true);
@@ -61,7 +61,7 @@ describe("a follower that is probed", () => {
     expect(progress.isPaused()).toBe(false);
   });
 
-  it("goes back by one at least, and never to what is known to match", () => {
+  it("backs up by at least one entry, but never to the match index", () => {
     const progress = newProgress(10);
     expect(progress.maybeBackUp(index(9), index(20))).toBe(true);
     expect(progress.next).toBe(9);
@@ -71,15 +71,15 @@ describe("a follower that is probed", () => {
     expect(progress.maybeBackUp(index(3), index(0))).toBe(false);
   });
 
-  it("takes no notice of a refusal of another append", () => {
+  it("ignores a stale rejection", () => {
     const progress = newProgress(10);
     expect(progress.maybeBackUp(index(7), index(2))).toBe(false);
     expect(progress.next).toBe(10);
   });
 });
 
-describe("a follower that is replicated to", () => {
-  it("is sent appends ahead of its acknowledgements until the window is full", () => {
+describe("a follower in replicate state", () => {
+  it("is sent pipelined appends until the window is full", () => {
     const progress = newProgress(1);
     progress.becomeReplicate();
     progress.noteSent(index(1), 20, index(0));
@@ -91,7 +91,7 @@ describe("a follower that is replicated to", () => {
     expect(progress.maybeAdvance(index(1))).toBe(false);
   });
 
-  it("is probed again from what matches when it refuses what is beyond", () => {
+  it("returns to probe state when it rejects an append past the match index", () => {
     const progress = newProgress(1);
     progress.becomeReplicate();
     progress.noteSent(index(4), 20, index(0));
@@ -104,7 +104,7 @@ describe("a follower that is replicated to", () => {
     expect(progress.inflight.messages).toBe(0);
   });
 
-  it("knows the commit of what it was sent, and no more than its entries reach", () => {
+  it("tracks the commit index sent to it, capped at the last entry sent", () => {
     const progress = newProgress(1);
     progress.becomeReplicate();
     progress.noteSent(index(2), 20, index(7));
@@ -114,7 +114,7 @@ describe("a follower that is replicated to", () => {
   });
 });
 
-describe("a follower that is sent a snapshot", () => {
+describe("a follower in snapshot state", () => {
   it("is sent no appends", () => {
     const progress = newProgress(1);
     progress.becomeSnapshot({

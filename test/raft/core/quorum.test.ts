@@ -1,5 +1,5 @@
-// Quorum arithmetic as tables: a picture of the case next to its answer. Each letter is a voter, the
-// number under it what it has reached, or + for a vote granted, - refused, . awaited.
+// Table-driven tests of quorum arithmetic. Each letter is a voter. A number is its match index, and a vote is +
+// (granted), - (denied) or . (pending).
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { quorumIndex, quorumVote } from "../../../src/raft/core/quorum/joint.js";
@@ -63,11 +63,11 @@ describe("a majority", () => {
       ABCDE | ++--+ | won
       ABCDE | +---. | lost
     `),
-  )("of %s that votes %s has %s", (names = "", marks = "", expected = "") => {
+  )("of %s with votes %s gives %s", (names = "", marks = "", expected = "") => {
     expect(majorityVote(voters(names), votesOf(names, marks))).toBe(expected);
   });
 
-  it("of nobody agrees to everything", () => {
+  it("of no voters agrees to everything", () => {
     expect(majorityIndex([], () => 0)).toBe(Infinity);
     expect(majorityVote([], () => undefined)).toBe("won");
   });
@@ -101,14 +101,14 @@ describe("a joint quorum", () => {
       ABC | CDE | ..-+. | pending
     `),
   )(
-    "of %s and %s that votes %s has %s",
+    "of %s and %s with votes %s gives %s",
     (incoming = "", outgoing = "", marks = "", expected = "") => {
       const quorum = { incoming: voters(incoming), outgoing: voters(outgoing) };
       expect(quorumVote(quorum, votesOf("ABCDE", marks))).toBe(expected);
     },
   );
 
-  it("has reached what a count of the voters at or above it says", () => {
+  it("has the same index as a brute-force count of voters", () => {
     const half = fc.uniqueArray(fc.constantFrom(..."ABCDEFGHI".split("")), { maxLength: 7 });
     const values = fc.array(fc.nat(9), { minLength: 9, maxLength: 9 });
     fc.assert(

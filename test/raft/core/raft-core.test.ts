@@ -1,4 +1,4 @@
-// The core as its driver sees it: what it is built from, what it hands out, and when it is at rest.
+// Tests the core's interface to its driver: options, Ready batches and idleness.
 import { describe, expect, it } from "vitest";
 import {
   emptyMembership,
@@ -28,7 +28,7 @@ function start(change: Partial<RaftCoreOptions> = {}): { core: RaftCore; disk: S
   return { core, disk };
 }
 
-/** Does all work there is; returns the batches. */
+/** Processes and returns all Ready batches. */
 function work({ core, disk }: ReturnType<typeof start>): Ready[] {
   const batches: Ready[] = [];
   while (core.hasReady()) {
@@ -53,11 +53,11 @@ describe("a core", () => {
     ["a priority beyond the scale", { leadershipPriority: 11 }],
     ["a log that is ahead of the term on disk", { log: logOf(2), hardState: stateAt(1) }],
     ["an applied index past the log", { applied: logIndex(1) }],
-  ])("is not built from %s", (_, change) => {
+  ])("rejects options with %s", (_, change) => {
     expect(() => start(change)).toThrow(InvariantViolation);
   });
 
-  it("is at rest when all is done", () => {
+  it("has no Ready batch when all work is done", () => {
     const single = start();
     single.core.campaign();
     work(single);
@@ -69,7 +69,7 @@ describe("a core", () => {
     expect(single.core.status()).toMatchObject({ role: "leader", commit: 2, applied: 2 });
   });
 
-  it("numbers its writes from 1 without a gap, and writes nothing for a commit alone", () => {
+  it("numbers its writes consecutively from 1, and does not write for a commit alone", () => {
     const single = start();
     single.core.campaign();
     const batches = work(single);
@@ -80,7 +80,7 @@ describe("a core", () => {
     expect(writes.map(({ entries }) => entries.length)).toEqual([0, 1, 2]);
   });
 
-  it("joins proposals that arrive between two batches", () => {
+  it("combines proposals that arrive between two batches", () => {
     const single = start();
     single.core.campaign();
     work(single);
@@ -89,7 +89,7 @@ describe("a core", () => {
     expect(single.core.ready().write?.entries).toHaveLength(3);
   });
 
-  it("answers every read once, with an index or without", () => {
+  it("responds to every read exactly once, with or without an index", () => {
     const single = start();
     single.core.readIndex(1);
     single.core.campaign();
@@ -104,7 +104,7 @@ describe("a core", () => {
     ]);
   });
 
-  it("gives up reads beyond those that may wait", () => {
+  it("fails reads beyond maxPendingReads", () => {
     const three = start({ membership: membershipOf([A, B, C]), maxPendingReads: 1 });
     three.core.step({
       kind: "heartbeat",
@@ -120,7 +120,7 @@ describe("a core", () => {
     expect(reads).toEqual([{ requestId: 2, readIndex: undefined }]);
   });
 
-  it("does not take an answer from before its restart for one to a later read", () => {
+  it("does not match a response from before a restart to a later read", () => {
     // given a read that was forwarded before a restart
     const heartbeat: Message = {
       kind: "heartbeat",
@@ -141,7 +141,7 @@ describe("a core", () => {
     };
     const before = forwarded(() => 0.25);
     const after = forwarded(() => 0.75);
-    // when its answer arrives after the restart, where a read waits under the same number
+    // when its response arrives after the restart, while a read with the same local id is pending
     after.node.core.step({
       kind: "read-index-response",
       from: B,
@@ -150,12 +150,12 @@ describe("a core", () => {
       requestId: before.requestId,
       readIndex: logIndex(0),
     });
-    // then it answers nothing
+    // then no read completes
     expect(work(after.node).flatMap(({ reads }) => reads)).toEqual([]);
   });
 
-  it("commits no further than the entries that were just found to match", () => {
-    // given a log whose end is another leader's
+  it("commits only up to the last entry known to match", () => {
+    // given a log that ends with entries from another leader
     const disk = new ScenarioDisk();
     disk.prepare([term(1), term(2), term(2)], term(3), undefined);
     const { core } = start({
@@ -163,7 +163,7 @@ describe("a core", () => {
       hardState: disk.hardState,
       membership: membershipOf([A, B, C]),
     });
-    // when the leader sends the beginning of its log, and has committed more of it
+    // when the leader sends the start of its log with a higher commit index
     core.step({
       kind: "append-request",
       from: B,
@@ -174,11 +174,11 @@ describe("a core", () => {
       entries: [{ index: logIndex(1), term: term(1), kind: "command", data: bytes("a") }],
       leaderCommit: logIndex(3),
     });
-    // then only what is known to be the same is committed
+    // then only the matching entry is committed
     expect(core.status()).toMatchObject({ commit: 1, lastIndex: 3 });
   });
 
-  it("knows the configuration at an applied index, for a snapshot there", () => {
+  it("returns the configuration at an applied index, for a snapshot", () => {
     const single = start();
     single.core.campaign();
     work(single);
@@ -188,12 +188,12 @@ describe("a core", () => {
     expect(single.core.membershipAt(logIndex(2))?.learners).toEqual([{ id: B, address: "b" }]);
   });
 
-  it("knows no configuration before the first one in the log of a server that joined", () => {
+  it("has an empty configuration before the first one in a joining server's log", () => {
     const { core } = start({ membership: emptyMembership });
     expect(core.membershipAt(logIndex(0))).toEqual(emptyMembership);
   });
 
-  it("waits longer before it campaigns the less willing it is to lead", () => {
+  it("waits longer to campaign if its leadership priority is lower", () => {
     const ticksUntilCampaign = (leadershipPriority: number) => {
       const { core } = start({ membership: membershipOf([A, B, C]), leadershipPriority });
       let ticks = 0;

@@ -1,5 +1,5 @@
-// The log in memory and on disk: what a write vouches for when the log is cut back meanwhile, what is
-// handed out to be applied, and that memory is given back.
+// Tests the Raft log: the persisted index across truncations, delivery of committed entries, and release of
+// memory.
 import { beforeEach, describe, expect, it } from "vitest";
 import { InvariantViolation, logIndex, term } from "../../../src/raft/core/index.js";
 import { RaftLog } from "../../../src/raft/core/raft-log.js";
@@ -39,7 +39,7 @@ describe("the log", () => {
     return taken;
   }
 
-  it("vouches for what a write held once that write is done", () => {
+  it("advances the persisted index when a write completes", () => {
     log.append(entries(1, 1, 3));
     write(1);
     log.append(entries(1, 4, 4));
@@ -48,22 +48,22 @@ describe("the log", () => {
     expect(log.persisted).toBe(3);
   });
 
-  it("does not take an old write for one of the entries that replaced it", () => {
-    // given a write of term 1 under way
+  it("does not count a stale write for the entries that replaced its own", () => {
+    // given an in-flight write of term 1
     log.append(entries(1, 1, 3));
     write(1);
-    // when a new leader replaces its end, and it finishes
+    // when a new leader replaces its last entries, and the write completes
     log.truncateFrom(index(2));
     log.append(entries(2, 2, 3));
     write(2);
     log.notePersisted(1);
-    // then only what both have in common is vouched for
+    // then only the common prefix is persisted
     expect(log.persisted).toBe(1);
     log.notePersisted(2);
     expect(log.persisted).toBe(3);
   });
 
-  it("does not take an old write for one when the same entries come back", () => {
+  it("does not count a stale write if the same entries are appended again", () => {
     log.append(entries(3, 1, 2));
     write(1);
     log.truncateFrom(index(1));
@@ -90,7 +90,7 @@ describe("the log", () => {
     expect(log.entries(index(1), index(3), NO_LIMIT).map((entry) => entry.term)).toEqual([1, 2]);
   });
 
-  it("refuses to finish writes out of order", () => {
+  it("throws if writes complete out of order", () => {
     log.append(entries(1, 1, 1));
     write(1);
     log.append(entries(1, 2, 2));
@@ -98,13 +98,13 @@ describe("the log", () => {
     expect(() => log.notePersisted(2)).toThrow(InvariantViolation);
   });
 
-  it("refuses to drop what is committed", () => {
+  it("throws if committed entries are truncated", () => {
     log.append(entries(1, 1, 2));
     log.commitTo(index(2));
     expect(() => log.truncateFrom(index(2))).toThrow(InvariantViolation);
   });
 
-  it("hands out for applying only what is committed and on this disk", () => {
+  it("delivers only entries that are committed and persisted locally", () => {
     log.append(entries(1, 1, 3));
     log.commitTo(index(2));
     expect(log.hasCommitted(NO_LIMIT)).toBe(false);
@@ -114,12 +114,12 @@ describe("the log", () => {
     expect(log.hasCommitted(NO_LIMIT)).toBe(false);
   });
 
-  it("holds entries back while as many bytes as it may hand out are being applied", () => {
+  it("holds entries back while the bytes being applied are at the limit", () => {
     log.append(entries(1, 1, 5));
     log.commitTo(index(5));
     write(1);
     log.notePersisted(1);
-    // Each counts 40 bytes.
+    // Each entry counts as 40 bytes.
     expect(log.takeCommitted(100).map((entry) => entry.index)).toEqual([1, 2]);
     expect(log.takeCommitted(100).map((entry) => entry.index)).toEqual([3]);
     expect(log.takeCommitted(100)).toEqual([]);
@@ -127,7 +127,7 @@ describe("the log", () => {
     expect(log.takeCommitted(100).map((entry) => entry.index)).toEqual([4]);
   });
 
-  it("gives memory back for what is on disk and handed out, and still reads it", () => {
+  it("evicts persisted and delivered entries from memory, and reads them from disk", () => {
     const last = 5000;
     for (let next = 1; next <= last; next += 1) {
       log.append(entries(1, next, next));
@@ -147,14 +147,14 @@ describe("the log", () => {
     expect(readBefore).toEqual([10]);
   });
 
-  it("limits entries by bytes, and returns one at least", () => {
+  it("limits entries by bytes, but returns at least one", () => {
     log.append(entries(1, 1, 5));
     expect(log.entries(index(1), index(6), 80)).toHaveLength(2);
     expect(log.entries(index(1), index(6), 1)).toHaveLength(1);
     expect(log.entries(index(6), index(6), 100)).toHaveLength(0);
   });
 
-  it("starts only on a disk that has what was committed and applied", () => {
+  it("throws if the disk lacks committed or applied entries", () => {
     disk.prepare([term(1), term(1)], term(1), undefined);
     expect(() => new RaftLog(disk, index(3), index(0))).toThrow(InvariantViolation);
     expect(() => new RaftLog(disk, index(0), index(3))).toThrow(InvariantViolation);

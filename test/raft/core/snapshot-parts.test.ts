@@ -1,4 +1,4 @@
-// Parts of two snapshots of one index, as two leaders took them, never make one.
+// Tests that chunks from two leaders' snapshots of the same index are never combined.
 import { expect, it } from "vitest";
 import { logIndex, term } from "../../../src/raft/core/index.js";
 import { A, B, C, start, work } from "../../support/raft-lone-server.js";
@@ -13,7 +13,7 @@ const meta = {
   checksum: 1,
 };
 
-it("begins anew where the next leader's snapshot is another one", () => {
+it("restarts the transfer if the next leader's snapshot differs", () => {
   const server = start([1], 1);
   const half = { kind: "snapshot-chunk", to: A, data: new Uint8Array(4), done: false } as const;
   const first: Message = { ...half, from: B, term: term(1), meta, offset: 0 };
@@ -28,7 +28,7 @@ it("begins anew where the next leader's snapshot is another one", () => {
   ]);
 });
 
-it("keeps a log that has the snapshot's last entry, and what it acknowledged behind that", () => {
+it("keeps a log that contains the snapshot's last entry, including later entries", () => {
   const server = start([1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1], 1);
   const whole = { kind: "snapshot-chunk", to: A, data: new Uint8Array(8), done: true } as const;
 

@@ -1,5 +1,5 @@
-// A disk that takes a write and neither finishes it nor fails. Who leads with one commits by the others'
-// disks, applies nothing itself, and so answers nobody.
+// Tests a stalled disk, whose writes neither complete nor fail. A leader with such a disk commits through its
+// followers, but applies nothing and so responds to no client.
 import { expect, it } from "vitest";
 import { logIndex, term } from "../../../src/raft/core/index.js";
 import { A, B, C, done, elect, type Server, start, work } from "../../support/raft-lone-server.js";
@@ -10,7 +10,7 @@ const ANSWERED = ["append-request", "heartbeat"] as const;
 
 type Answered = readonly (typeof ANSWERED)[number][];
 
-/** What B and C, of the highest priority, answer to messages of these kinds. */
+/** Delivers the responses of B and C, which have the highest priority, to messages of the given kinds. */
 function answer({ core }: Server, messages: readonly Message[], kinds: Answered = ANSWERED): void {
   for (const message of messages) {
     const envelope = { from: message.to, to: A, term: message.term };
@@ -24,7 +24,7 @@ function answer({ core }: Server, messages: readonly Message[], kinds: Answered 
   }
 }
 
-/** A leads, with an entry that is committed. */
+/** Starts A as leader with one committed entry. */
 function startLeader(): Server {
   const server = start([], 0, { electionTicks: ELECTION_TICKS });
   elect(server);
@@ -35,7 +35,7 @@ function startLeader(): Server {
   return server;
 }
 
-/** Time passes and no write of A ends; returns what A sends. */
+/** Ticks without completing any of A's writes. Returns the messages that A sends. */
 function passTime(server: Server, ticks: number, kinds: Answered = ANSWERED): Message[] {
   const sent: Message[] = [];
   for (let tick = 0; tick < ticks; tick += 1) {
@@ -52,7 +52,7 @@ function passTime(server: Server, ticks: number, kinds: Answered = ANSWERED): Me
 const handsOver = (sent: readonly Message[]): boolean =>
   sent.some(({ kind }) => kind === "timeout-now");
 
-it("a leader hands over where its own disk stands still", () => {
+it("a leader transfers leadership if its disk stalls", () => {
   const server = startLeader();
 
   const sent = passTime(server, 4 * ELECTION_TICKS);
@@ -61,7 +61,7 @@ it("a leader hands over where its own disk stands still", () => {
   expect(handsOver(sent)).toBe(true);
 });
 
-it("it leads on where the others acknowledge nothing either", () => {
+it("a leader stays if its followers acknowledge nothing either", () => {
   const server = startLeader();
 
   const sent = passTime(server, 4 * ELECTION_TICKS, ["heartbeat"]);
@@ -70,7 +70,7 @@ it("it leads on where the others acknowledge nothing either", () => {
   expect(server.core.status().role).toBe("leader");
 });
 
-it("it leads on with a disk that is slow and gets on", () => {
+it("a leader stays if its disk is slow but makes progress", () => {
   const server = startLeader();
   const sent: Message[] = [];
   for (let write = 0; write < 6; write += 1) {
@@ -84,7 +84,7 @@ it("it leads on with a disk that is slow and gets on", () => {
   expect(handsOver(sent)).toBe(false);
 });
 
-it("a follower rather does not lead until its disk gets on", () => {
+it("a follower reports priority 0 while its disk is stalled", () => {
   const server = start([1], 1);
   const told = (): number | undefined => {
     const heartbeat = { from: B, to: A, term: term(2), commit: logIndex(0), readRound: 0 };

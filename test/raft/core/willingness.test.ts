@@ -1,12 +1,12 @@
-// A server that its leader would like to hand over to, and that nobody elects: it must not be asked again
-// and again, since each time costs the cluster its leader.
+// Tests the backoff after a failed leadership transfer. The target must not be chosen repeatedly, because each
+// attempt leaves the cluster without a leader.
 import { expect, it } from "vitest";
 import { logIndex, term } from "../../../src/raft/core/index.js";
 import { A, B, C, elect, type Server, start, work } from "../../support/raft-lone-server.js";
 
 const ELECTION_TICKS = 10;
 
-/** What the server tells leader B of that term of its priority. */
+/** Returns the priority that the server reports to leader B in the given term. */
 function toldTo(server: Server, leaderTerm: number): number | undefined {
   server.core.step({
     kind: "heartbeat",
@@ -22,14 +22,14 @@ function toldTo(server: Server, leaderTerm: number): number | undefined {
   return told.at(-1);
 }
 
-/** Leader B hands over in that term, and no vote arrives until B leads again. */
+/** Leader B transfers leadership in the given term, and the server receives no votes. */
 function failToTakeOver(server: Server, inTerm: number): void {
   server.core.step({ kind: "timeout-now", from: B, to: A, term: term(inTerm) });
   work(server);
   expect(server.core.status()).toMatchObject({ role: "candidate", term: inTerm + 1 });
 }
 
-/** Elapsed ticks of a follower until it says that it would like to lead. */
+/** Returns the number of ticks until the follower reports a priority above 0. */
 function ticksUntilWilling(server: Server, leaderTerm: number): number {
   let ticks = 0;
   while (toldTo(server, leaderTerm) === 0) {
@@ -39,7 +39,7 @@ function ticksUntilWilling(server: Server, leaderTerm: number): number {
   return ticks;
 }
 
-it("declines for a while, and twice as long each further time", () => {
+it("declines leadership after a failed transfer, twice as long each time", () => {
   const server = start([1], 1);
   expect(toldTo(server, 1)).toBe(10);
   failToTakeOver(server, 1);
@@ -49,7 +49,7 @@ it("declines for a while, and twice as long each further time", () => {
   expect(ticksUntilWilling(server, 5)).toBe(128 * ELECTION_TICKS);
 });
 
-it("is willing again once it was elected", () => {
+it("restores its priority once it is elected", () => {
   const server = start([1], 1);
   failToTakeOver(server, 1);
   expect(toldTo(server, 3)).toBe(0);
@@ -64,14 +64,14 @@ it("is willing again once it was elected", () => {
   expect(toldTo(server, 5)).toBe(10);
 });
 
-it("does not hold an election of its own against itself", () => {
+it("keeps its priority after losing an election that it started itself", () => {
   const server = start([1], 1);
   server.core.campaign();
   work(server);
   expect(toldTo(server, 2)).toBe(10);
 });
 
-it("is not handed over to while it lacks what is committed", () => {
+it("is not a transfer target while it lacks committed entries", () => {
   const server = start([], 0, { leadershipPriority: 5, electionTicks: ELECTION_TICKS });
   elect(server);
   const inTerm = { to: A, term: term(1) };
@@ -80,7 +80,7 @@ it("is not handed over to while it lacks what is committed", () => {
     server.core.step({ kind: "append-response", from, ...inTerm, result });
     work(server);
   };
-  // given C, more willing, and behind
+  // given that C has a higher priority but is behind
   acknowledge(B, 1);
   acknowledge(C, 1);
   server.core.propose([new Uint8Array(1)]);
@@ -99,7 +99,7 @@ it("is not handed over to while it lacks what is committed", () => {
   passTimeout();
   expect(server.core.status()).toMatchObject({ role: "leader", commit: 2 });
   expect(server.core.canPropose()).toBe(true);
-  // until it has that
+  // until it catches up
   acknowledge(C, 2);
   passTimeout();
   expect(server.core.canPropose()).toBe(false);

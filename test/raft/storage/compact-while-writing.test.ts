@@ -1,5 +1,4 @@
-// A compaction that comes while the log begins a new segment: what the new one is to take the place
-// of stays until it is on disk.
+// Tests compaction during a segment roll. The old segment must stay until the new one is on disk.
 import { readdir } from "node:fs/promises";
 import { expect, test } from "vitest";
 import { type FileSystem, logIndex } from "../../../src/raft/index.js";
@@ -16,7 +15,6 @@ import {
   write,
 } from "./support.js";
 
-/** Segments that a folder holds. */
 async function segments(dir: string): Promise<string[]> {
   return (await readdir(dir)).filter((name) => name.startsWith("log-")).sort();
 }
@@ -48,7 +46,7 @@ function slowSecondSegment(gate: Promise<void>): { files: FileSystem; reached: P
   return { files: { ...nodeFileSystem, open }, reached };
 }
 
-test("no segment goes while the one behind it is not yet on disk", async () => {
+test("a segment is not deleted until the next one is on disk", async () => {
   // given a log of one segment, all of it covered by a snapshot
   const dir = await newFolder();
   let release: () => void = () => undefined;
@@ -60,7 +58,7 @@ test("no segment goes while the one behind it is not yet on disk", async () => {
   await storage.write([write({ entries: entries(1, 4) })]);
   await storage.saveSnapshot(snapshotMeta(4, 1, new Uint8Array()), chunksOf("state"));
 
-  // when it is compacted while a second segment is on its way to the disk
+  // when it is compacted while a second segment is being synced
   const writing = storage.write([write({ entries: entries(5, 8) })]);
   await reached;
   await storage.compact(logIndex(4), 0);
@@ -69,7 +67,7 @@ test("no segment goes while the one behind it is not yet on disk", async () => {
   await writing;
   await storage.compact(logIndex(4), 0);
 
-  // then the first one went only afterwards, and the log is whole
+  // then the first segment is deleted only after the sync, and the log is intact
   expect(during).toEqual(["log-000000000001", "log-000000000002"]);
   expect(await segments(dir)).toEqual(["log-000000000002"]);
   await storage.close();

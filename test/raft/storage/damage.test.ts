@@ -1,4 +1,4 @@
-// What crashes, rot, a failing disk and a second process do to a data folder.
+// Tests a data folder under crashes, corruption, disk failures and a second process.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { appendFile, mkdir, readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
@@ -38,7 +38,7 @@ async function segmentsOf(dir: string): Promise<string[]> {
   return names.sort().map((name) => path.join(dir, name));
 }
 
-/** The last of a list that must not be empty. */
+/** Returns the last item. Throws if the list is empty. */
 function lastOf<Item>(items: readonly Item[]): Item {
   const last = items.at(-1);
   if (last === undefined) throw new Error("the list is empty");
@@ -51,7 +51,7 @@ async function flipBit(file: string, offset: number): Promise<void> {
   await writeFile(file, bytes);
 }
 
-test("a last write that was torn at any byte is cut off, and the log goes on from there", async () => {
+test("a final write that is torn at any byte is truncated, and the log stays writable", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ hardState: hardState(1, "a"), entries: entries(1, 3) })]);
@@ -74,7 +74,7 @@ test("a last write that was torn at any byte is cut off, and the log goes on fro
   }
 });
 
-test("a torn write whose later pages came first is cut off too", async () => {
+test("a torn write whose later pages reached the disk first is also truncated", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 3) })]);
@@ -88,7 +88,7 @@ test("a torn write whose later pages came first is cut off too", async () => {
   expect(await withStorage(dir, (torn) => torn.lastIndex())).toBe(3);
 });
 
-test("a flipped bit in front of later writes is refused, with its file and place", async () => {
+test("a flipped bit before the last write is reported with its file and offset", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 1) })]);
@@ -106,7 +106,7 @@ test("a flipped bit in front of later writes is refused, with its file and place
   expect(error).toMatchObject({ file, offset: second });
 });
 
-test("a flipped bit anywhere in an earlier file of the log is refused", async () => {
+test("a flipped bit anywhere in an earlier segment is rejected", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir, { segmentBytes: 300 });
   for (let index = 1; index <= 12; index += 1) {
@@ -126,7 +126,7 @@ test("a flipped bit anywhere in an earlier file of the log is refused", async ()
   expect(await withStorage(dir, (whole) => whole.lastIndex())).toBe(12);
 });
 
-test("files that are missing or cut short are told, not skipped", async () => {
+test("missing or truncated files are reported, not skipped", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir, { segmentBytes: 200 });
   for (let index = 1; index <= 12; index += 1) {
@@ -157,7 +157,7 @@ test("files that are missing or cut short are told, not skipped", async () => {
   expect(identity).toBeInstanceOf(StateLost);
 });
 
-test("a log that ends before what was committed is refused", async () => {
+test("a log that ends before the commit index is rejected", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 5) })]);
@@ -167,7 +167,7 @@ test("a log that ends before what was committed is refused", async () => {
   await expect(openRaftStorage({ dir })).rejects.toThrow("9 was committed");
 });
 
-test("an entry that rots while the storage is open is not handed out", async () => {
+test("reading an entry that was corrupted after opening throws", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir, { cacheBytes: 1 });
   await storage.write([write({ entries: entries(1, 3) })]);
@@ -178,7 +178,7 @@ test("an entry that rots while the storage is open is not handed out", async () 
   await storage.close();
 });
 
-test("a crash at any step of a new folder, a roll or a truncation loses nothing acknowledged", async () => {
+test("a crash at any step of initialisation, a roll or a truncation loses no acknowledged write", async () => {
   for (let crashAt = 0, isDone = false; !isDone; crashAt += 1) {
     const dir = await newFolder();
     let steps = 0;
@@ -197,7 +197,7 @@ test("a crash at any step of a new folder, a roll or a truncation loses nothing 
         await storage.write([write({ entries: [entry(index, 1)] })]);
         acknowledged = index;
       }
-      // Back into an earlier file.
+      // Truncates back into an earlier segment.
       acknowledged = 1;
       await storage.write([write({ hardState: hardState(2), entries: entries(2, 9, 2) })]);
       acknowledged = 9;
@@ -218,7 +218,7 @@ test("a crash at any step of a new folder, a roll or a truncation loses nothing 
   }
 });
 
-test("a crash at any step of a compaction past truncations opens as the same log", async () => {
+test("a crash at any step of compacting truncated segments leaves the same log", async () => {
   let crashes = 0;
   for (;;) {
     const dir = await newFolder();
@@ -228,7 +228,7 @@ test("a crash at any step of a compaction past truncations opens as the same log
       left -= 1;
     });
     const storage = await openNew(dir, { files, segmentBytes: 100 });
-    // Files that begin with entries 1 to 6, then 3 and 4 again, each taking back what was before.
+    // Segments start at entries 1 to 6, and later ones start at 3 and 4 again, truncating the earlier ones.
     for (const from of [1, 2, 3, 4, 5, 6, 3, 4, 5, 4]) {
       await storage.write([write({ hardState: hardState(2), entries: entries(from, from) })]);
     }
@@ -253,7 +253,7 @@ test("a crash at any step of a compaction past truncations opens as the same log
   expect(crashes).toBeGreaterThan(10);
 });
 
-test("after a failed sync nothing is tried again", async () => {
+test("nothing is retried after a failed sync", async () => {
   const dir = await newFolder();
   let isBroken = false;
   const steps: string[] = [];
@@ -281,7 +281,7 @@ test("after a failed sync nothing is tried again", async () => {
   await expect(storage.write([])).rejects.toBeInstanceOf(StorageClosed);
 });
 
-test("a folder is open once, and free again when it is closed", async () => {
+test("a folder is locked until it is closed", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
 
@@ -293,7 +293,7 @@ test("a folder is open once, and free again when it is closed", async () => {
   expect(await withStorage(dir, ({ identity }) => identity?.serverId)).toBe("a");
 });
 
-test("the lock of a process that was killed, or whose pid is another's now, is taken over", async () => {
+test("a lock is taken over if its process was killed or its pid was reused", async () => {
   const dir = await newFolder();
   await openNew(dir).then((storage) => storage.close());
   const child = spawn(process.execPath, ["-e", "setInterval(() => {}, 1000)"]);
@@ -317,7 +317,7 @@ test("the lock of a process that was killed, or whose pid is another's now, is t
   });
 });
 
-test("of many that open a folder at once, one at most gets it", async () => {
+test("at most one of several concurrent opens succeeds", async () => {
   const dir = await newFolder();
   await openNew(dir).then((storage) => storage.close());
 
@@ -334,7 +334,7 @@ test("of many that open a folder at once, one at most gets it", async () => {
   await withStorage(dir, () => undefined);
 });
 
-test("rubbish behind the last write is cut off", async () => {
+test("garbage after the last write is truncated", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 2) })]);

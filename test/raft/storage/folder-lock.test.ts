@@ -1,5 +1,5 @@
-// A data folder has one process, wherever the processes are: in containers of one machine, on hosts
-// that share a volume, frozen for longer than others wait.
+// Tests that only one process uses a data folder: across containers, across hosts that share a volume, and when
+// the holder is frozen for longer than the lock timeout.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
@@ -21,7 +21,7 @@ const RENEW_MS = 100;
 const unshare = ["--pid", "--fork", "--kill-child", "--mount-proc"];
 const mayUnshare = spawnSync("unshare", [...unshare, "true"]).status === 0;
 
-/** As on a volume whose locks do not reach other hosts. */
+/** Simulates a volume whose locks are not visible to other hosts. */
 const withoutKernelLock: FileSystem = {
   ...nodeFileSystem,
   open: async (file, mode) => {
@@ -30,7 +30,7 @@ const withoutKernelLock: FileSystem = {
   },
 };
 
-/** Puts down the lock of a process on another host. */
+/** Writes the lock file of a process on another host. */
 async function lockOfAnotherHost(dir: string): Promise<string> {
   const file = path.join(dir, "lock-7-0123456789abcdef");
   const holder = { ...ownHolder(true), pid: 7, bootId: "another", host: "host-b" };
@@ -86,7 +86,7 @@ class Opener {
 }
 
 describe("a data folder", () => {
-  test("is refused to a process while one on another host renews its lock, which is named", async () => {
+  test("cannot be opened while another host renews its lock, and the error names the holder", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
     const file = await lockOfAnotherHost(dir);
@@ -101,7 +101,7 @@ describe("a data folder", () => {
     });
   });
 
-  test("is taken over from a process elsewhere that renews its lock no more", async () => {
+  test("is taken over from another host that stopped renewing its lock", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
     const file = await lockOfAnotherHost(dir);
@@ -111,7 +111,7 @@ describe("a data folder", () => {
     await expect(readFile(file)).rejects.toMatchObject({ code: "ENOENT" });
   });
 
-  test("is written no more by a holder whose lock was removed, and its node is told", async () => {
+  test("rejects writes and signals the loss after its lock is removed", async () => {
     const dir = await newFolder();
     const storage = await openNew(dir);
     await storage.write([write({ entries: entries(1, 2) })]);
@@ -127,7 +127,7 @@ describe("a data folder", () => {
     await storage.close();
   });
 
-  test("whose lock was removed is found out without a write, too", async () => {
+  test("detects a removed lock even without a write", async () => {
     const dir = await newFolder();
     const storage = await openNew(dir);
     const lost = once(storage.lost, "abort");
@@ -139,7 +139,7 @@ describe("a data folder", () => {
     await storage.close();
   });
 
-  test("without locks of the kernel has one process all the same", async () => {
+  test("is exclusive even without kernel locks", async () => {
     const dir = await newFolder();
     const storage = await openNew(dir, { files: withoutKernelLock });
 
@@ -154,7 +154,7 @@ describe("a data folder", () => {
 describe("a process", () => {
   beforeAll(buildCli, 300_000);
 
-  test("that was frozen, and whose folder another host took, ends without having written", async () => {
+  test("that was frozen writes nothing after another host takes its folder", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
     const frozen = Opener.start(dir, { kernelLock: false });
@@ -175,7 +175,7 @@ describe("a process", () => {
     expect(await withStorage(dir, contents)).toEqual(written);
   });
 
-  test("that was killed leaves its folder to the next one at once", async () => {
+  test("that was killed releases its folder immediately", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
     const killed = Opener.start(dir, {});
@@ -185,14 +185,14 @@ describe("a process", () => {
 
     await killed.kill();
 
-    // Not by watching it: that would see it renewed.
+    // Keeps renewing the lock, so that the takeover cannot rely on its expiry.
     const renewal = setInterval(() => void nodeFileSystem.touch(lock).catch(() => undefined), 50);
     onTestFinished(() => clearInterval(renewal));
     await withStorage(dir, ({ identity }) => expect(identity?.serverId).toBe("a"));
   });
 
   test.skipIf(!mayUnshare)(
-    "in another container is refused, or found dead at once (needs `unshare --pid`, as root)",
+    "in another container is locked out until the holder dies (needs `unshare --pid`, as root)",
     async () => {
       const dir = await newFolder();
       await openNew(dir).then((storage) => storage.close());
@@ -207,7 +207,7 @@ describe("a process", () => {
       await first.kill();
       const renewal = setInterval(() => void nodeFileSystem.touch(lock).catch(() => undefined), 50);
       onTestFinished(() => clearInterval(renewal));
-      // What runs in the container ends a moment after the program that made it.
+      // The process in the container exits shortly after `unshare` does.
       let said = "DataFolderLocked";
       while (said.startsWith("DataFolderLocked")) {
         said = await Opener.start(dir, { wrapper: ["unshare", ...unshare] }).says();
@@ -217,7 +217,7 @@ describe("a process", () => {
   );
 
   test.skipIf(!mayUnshare)(
-    "in another container is refused where the kernel offers no locks (needs `unshare --pid`, as root)",
+    "in another container is locked out even without kernel locks (needs `unshare --pid`, as root)",
     async () => {
       const dir = await newFolder();
       await openNew(dir).then((storage) => storage.close());

@@ -1,4 +1,4 @@
-// The log on disk: what is written is found again, whatever the order of appends and truncations.
+// Tests that the log on disk reads back correctly after any sequence of appends and truncations.
 import { execFileSync } from "node:child_process";
 import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -24,7 +24,7 @@ import {
   write,
 } from "./support.js";
 
-test("CRC-32C is that of RFC 3720, in one piece or in several", () => {
+test("CRC-32C matches RFC 3720, whether computed at once or incrementally", () => {
   const bytes = Buffer.from("123456789, and some more to cross the eight");
   expect(crc32c(bytes, 0, 0, 9)).toBe(0xe3069283);
   expect(crc32c(new Uint8Array(32))).toBe(0x8a9136aa);
@@ -48,7 +48,7 @@ test("CRC-32C falls back to JavaScript if the addon cannot be loaded", async () 
   expect(Number(execFileSync(process.execPath, args))).toBe(crc32c(new Uint8Array(5_000)));
 });
 
-test("a folder without state has no identity, and gets one once", async () => {
+test("a new folder has no identity and can be initialised only once", async () => {
   const dir = await newFolder();
   await withStorage(dir, async (storage) => {
     expect(storage.identity).toBeUndefined();
@@ -64,7 +64,7 @@ test("a folder without state has no identity, and gets one once", async () => {
   });
 });
 
-test("all kinds of entries, and the newest hard state, are found again", async () => {
+test("entries of every kind and the latest hard state survive a reopen", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([
@@ -162,7 +162,7 @@ test("any history of appends, truncations, snapshots and restarts reads like a p
   await fc.assert(property, { numRuns: 60 });
 });
 
-test("reads are bounded in bytes, give one entry at least, and need no cache", async () => {
+test("reads are limited by bytes, return at least one entry and work without the cache", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir, { segmentBytes: 2000, cacheBytes: 300 });
   for (let from = 1; from <= 200; from += 10) {
@@ -179,7 +179,7 @@ test("reads are bounded in bytes, give one entry at least, and need no cache", a
   await storage.close();
 });
 
-test("the hard state outlives the files that it was first written to", async () => {
+test("the hard state survives compaction of the segment that first held it", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir, { segmentBytes: 500 });
   await storage.write([write({ hardState: hardState(3, "b") })]);
@@ -202,7 +202,7 @@ test("the hard state outlives the files that it was first written to", async () 
   });
 });
 
-test("compaction never passes the snapshot, and keeps the tail that was asked for", async () => {
+test("compaction never passes the snapshot, and keeps the requested tail", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir, { segmentBytes: 200 });
   for (let index = 1; index <= 40; index += 1) {
@@ -225,7 +225,7 @@ test("compaction never passes the snapshot, and keeps the tail that was asked fo
   expect(withTail).toBeLessThanOrEqual(26);
 });
 
-test("what is left of a batch that was cut short is no part of the one written in its place", async () => {
+test("the remains of a truncated batch are not read as part of its replacement", async () => {
   const [first, second] = [await newFolder(), await newFolder()];
   const segment = (dir: string) => path.join(dir, "log-000000000001");
   for (const [dir, count] of [[first, 2] as const, [second, 1] as const]) {
@@ -233,7 +233,7 @@ test("what is left of a batch that was cut short is no part of the one written i
     await storage.write([write({ entries: entries(1, count) })]);
     await storage.close();
   }
-  // given a disk that has lost that the file was cut, and kept all that was written since
+  // given a disk that lost the truncation but kept the later write
   const written = await readFile(segment(second));
   const left = (await readFile(segment(first))).subarray(written.byteLength);
   await writeFile(segment(second), Buffer.concat([written, left]));

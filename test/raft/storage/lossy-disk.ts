@@ -1,5 +1,5 @@
-// A file system whose machine can lose power: of what was not synced, bytes (by the sector) and names
-// (created, renamed, removed) each reach the disk or do not, in any combination.
+// A file system that simulates power loss. Each unsynced sector and each unsynced create, rename or remove
+// independently reaches the disk or is lost.
 import { open, rename, rm, stat, truncate, writeFile } from "node:fs/promises";
 import path from "node:path";
 import type { FileSystem } from "../../../src/raft/index.js";
@@ -12,7 +12,7 @@ const SECTOR_BYTES = 64;
 interface UnsyncedWrite {
   readonly file: LossyFile;
   readonly position: number;
-  /** What stood there before, as far as the file reached. */
+  /** The overwritten bytes, up to the previous end of the file. */
   readonly before: Buffer;
   readonly sizeBefore: number;
   readonly length: number;
@@ -28,7 +28,7 @@ export class PowerLoss extends Error {
 }
 
 export class LossyDisk implements FileSystem {
-  /** Steps until the power is gone. */
+  /** Number of steps until the power fails. */
   stepsLeft = Infinity;
   writes: UnsyncedWrite[] = [];
   #names: UnsyncedName[] = [];
@@ -70,7 +70,7 @@ export class LossyDisk implements FileSystem {
     this.#names.push({ kind: "removed", name, bytes });
   }
 
-  /** What is written to a file that is removed is of no more interest. */
+  /** Discards the unsynced writes of a removed file. */
   #forget(name: string): void {
     for (const file of this.#files) if (file.name === name) this.#files.delete(file);
     this.writes = this.writes.filter(({ file }) => file.name !== name);
@@ -98,7 +98,7 @@ export class LossyDisk implements FileSystem {
     return nodeFileSystem.changedAtMs(file);
   }
 
-  /** The folder as it is found when the power is back. */
+  /** Returns a copy of the folder as a power loss would leave it. */
   async afterPowerLoss(dir: string, random: () => number): Promise<string> {
     const copy = await crashCopy(dir);
     const inCopy = (file: string) => path.join(copy, path.basename(file));
@@ -178,7 +178,7 @@ class LossyFile implements OpenFile {
   }
 }
 
-/** Takes sectors of a write back, and perhaps the growth of the file. */
+/** Reverts random sectors of a write, and sometimes the growth of the file. */
 async function lose(write: UnsyncedWrite, file: string, random: () => number): Promise<void> {
   if ((await stat(file).catch(() => undefined)) === undefined) return;
   const handle = await open(file, "r+");

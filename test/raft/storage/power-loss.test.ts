@@ -1,5 +1,4 @@
-// Whatever the power takes of what was not synced, what was acknowledged is there, and the operation
-// under way has happened as a whole or not at all.
+// Tests that acknowledged writes survive a power loss, and that the operation in flight is atomic.
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import {
@@ -27,7 +26,7 @@ import {
 
 interface Model {
   readonly hardState: HardState;
-  /** By index; what a received snapshot stands for is a gap in front. */
+  /** In index order, without the entries that a received snapshot replaced. */
   readonly entries: readonly Entry[];
   readonly snapshotIndex: number;
   readonly lastIndex: number;
@@ -54,7 +53,7 @@ const operation: fc.Arbitrary<Operation> = fc.oneof(
   { weight: 1, arbitrary: fc.constant({ kind: "receive" as const }) },
 );
 
-/** What the operation makes of the model, and how the storage is told. */
+/** Returns the model after the operation, and a function that runs the operation on the storage. */
 function plan(model: Model, step: Operation, turn: number) {
   switch (step.kind) {
     case "append": {
@@ -102,7 +101,7 @@ function matches(storage: RaftStorage, model: Model): boolean {
   );
 }
 
-test("after a loss of power at any moment the folder opens with what was acknowledged", async () => {
+test("acknowledged writes survive a power loss at any step", async () => {
   const property = fc.asyncProperty(
     fc.array(operation, { minLength: 1, maxLength: 25 }),
     fc.nat({ max: 120 }),
@@ -150,7 +149,7 @@ test("after a loss of power at any moment the folder opens with what was acknowl
   await fc.assert(property, { numRuns: Number(process.env["POWER_LOSS_RUNS"] ?? 40) });
 });
 
-test("what was acknowledged outlasts the loss of all that was not synced", async () => {
+test("acknowledged writes survive the loss of all unsynced data", async () => {
   const dir = await newFolder();
   const files = new LossyDisk();
   const storage = await openRaftStorage({ dir, files, ...SETTINGS });
@@ -166,7 +165,7 @@ test("what was acknowledged outlasts the loss of all that was not synced", async
   const replace = { ...append, back: 2 };
   const [vote, save, receive] = (["vote", "save", "receive"] as const).map((kind) => ({ kind }));
   const short = { ...append, sizes: [1] };
-  // The first is taken of a log of one file, of which nothing is dropped.
+  // The first snapshot is of a single-segment log, so nothing is compacted.
   const steps = [
     short,
     save,

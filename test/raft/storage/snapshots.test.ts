@@ -1,4 +1,4 @@
-// Snapshots: received in chunks or taken here, whole or not at all, whenever a crash comes.
+// Tests that received and local snapshots are stored atomically across crashes.
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
@@ -39,7 +39,7 @@ async function receive(storage: RaftStorage, index: number, metaTerm: number): P
   return outcomes;
 }
 
-test("a received snapshot takes the log's place and can be read and sent on", async () => {
+test("a received snapshot replaces the log and can be read back", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir, { segmentBytes: 200 });
   await storage.write([write({ hardState: hardState(2, "b"), entries: entries(1, 30) })]);
@@ -65,7 +65,7 @@ test("a received snapshot takes the log's place and can be read and sent on", as
   expect(await snapshotFiles(dir)).toHaveLength(1);
 });
 
-test("entries that continue a received snapshot are kept (§5.3)", async () => {
+test("entries that follow a received snapshot are kept (§5.3)", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 30) })]);
@@ -77,7 +77,7 @@ test("entries that continue a received snapshot are kept (§5.3)", async () => {
   expect(await withStorage(dir, (reopened) => reopened.lastIndex())).toBe(30);
 });
 
-test("a snapshot that does not match its checksum is dropped, and can come again", async () => {
+test("a snapshot with a wrong checksum is dropped, and can be received again", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 3) })]);
@@ -96,7 +96,7 @@ test("a snapshot that does not match its checksum is dropped, and can come again
   await storage.close();
 });
 
-test("a chunk that leaves a gap is a bug; a first chunk starts anew", async () => {
+test("a chunk out of sequence throws, and a first chunk restarts the transfer", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   const [first, second, third] = chunkWrites(snapshotMeta(20, 7, CONTENT), CONTENT, 300);
@@ -155,7 +155,7 @@ test("a crash at any step of receiving a snapshot leaves the old state or the ne
   expect(news).toBeGreaterThan(3);
 });
 
-test("a snapshot of its own state replaces the one before, and leaves the log", async () => {
+test("a local snapshot replaces the previous one and keeps the log", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 9) })]);
@@ -175,7 +175,7 @@ test("a snapshot of its own state replaces the one before, and leaves the log", 
   });
 });
 
-test("a state machine that fails while it is saved does not hurt the storage", async () => {
+test("a state machine failure during a snapshot leaves the storage usable", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 9) })]);
@@ -192,7 +192,7 @@ test("a state machine that fails while it is saved does not hurt the storage", a
   await storage.close();
 });
 
-test("a snapshot that rots is refused at open, with its file", async () => {
+test("a corrupt snapshot is reported with its file on open", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   await storage.write([write({ entries: entries(1, 9) })]);
@@ -213,7 +213,7 @@ test("a snapshot that rots is refused at open, with its file", async () => {
   }
 });
 
-test("entries that are written together with the end of a snapshot are what it takes the place of", async () => {
+test("a snapshot replaces the entries that are written in the same batch", async () => {
   const dir = await newFolder();
   const storage = await openNew(dir);
   const before = write({ hardState: hardState(7, "b"), entries: entries(1, 3) });

@@ -1,5 +1,5 @@
-// What the tests of the storage share: folders of their own, entries, writes, and a file system that
-// stops at a chosen step.
+// Shared fixtures for storage tests: temporary folders, entries, writes, and a file system that can fail at a
+// chosen step.
 import { cp, mkdtemp, readdir, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -43,7 +43,7 @@ export async function openNew(dir: string, settings: Settings = {}): Promise<Raf
   return storage;
 }
 
-/** Opens, looks, closes. */
+/** Opens the storage, calls `look` and closes the storage. */
 export async function withStorage<Result>(
   dir: string,
   look: (storage: RaftStorage) => Promise<Result> | Result,
@@ -57,7 +57,7 @@ export async function withStorage<Result>(
   }
 }
 
-/** The folder as a crash would leave it: what is there, without the process that held it. */
+/** Copies the folder as a crash would leave it, without lock files. */
 export async function crashCopy(dir: string): Promise<string> {
   const copy = await newFolder();
   await cp(dir, copy, { recursive: true });
@@ -105,7 +105,7 @@ export function allEntries(storage: RaftStorage): readonly Entry[] {
   return storage.entries(storage.firstIndex(), last, Number.MAX_SAFE_INTEGER);
 }
 
-/** Everything that a reader can learn, in a form that can be compared. */
+/** Returns all readable state in a comparable form. */
 export function contents(storage: RaftStorage) {
   return {
     identity: storage.identity,
@@ -133,7 +133,7 @@ export function snapshotMeta(index: number, metaTerm: number, content: Uint8Arra
   };
 }
 
-/** The writes that bring a snapshot in, chunk by chunk. */
+/** Returns the writes that deliver a snapshot in chunks. */
 export function chunkWrites(meta: SnapshotMeta, content: Uint8Array, chunkBytes: number): Write[] {
   const writes: Write[] = [];
   for (let offset = 0; offset < content.byteLength; offset += chunkBytes) {
@@ -153,7 +153,7 @@ export async function* chunksOf(...parts: readonly (Uint8Array | string)[]) {
 
 export type Step = "write" | "sync" | "truncate" | "create" | "rename" | "remove" | "sync-folder";
 
-/** The real file system, which asks before every step that changes the disk. */
+/** Wraps the real file system and calls `before` ahead of every step that changes the disk. */
 export function watchedFileSystem(before: (step: Step, file: string) => void): FileSystem {
   const asked = async <Result>(step: Step, file: string, run: () => Promise<Result>) => {
     before(step, file);

@@ -83,7 +83,7 @@ test("items behind a lost call fail as not accepted, without waiting for their o
   expect(codes((await outcomes).slice(256))).toEqual(new Set(["no_leader"]));
 });
 
-test("the items of a caller that has left are not sent", async () => {
+test("the items of an aborted caller are not sent", async () => {
   const { batcher, settle } = setUp();
   const outcomes = batcher.add([1], AbortSignal.abort("left"));
   expect(await settle(() => undefined)).toBe(0);

@@ -1,5 +1,5 @@
-// What callers are shown of their submissions is the same whether the leader tells them whole tasks, as one of the
-// release before does, or in brief. Between the two is the wire.
+// Tests that callers see the same results whether the leader returns full tasks, as the previous release does,
+// or brief responses. Messages pass through the wire encoding.
 import { Metadata } from "@grpc/grpc-js";
 import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
 import { ulid } from "ulid";
@@ -21,12 +21,12 @@ import { NOW_MS } from "../../support/queue-fixtures.js";
 import { submissionsLeader } from "../../support/submissions-leader.js";
 
 type Answer = (request: SubmitTasksRequest) => Promise<SubmitTasksResponse>;
-/** What stands between a caller and the leader. */
+/** Middleware between a caller and the leader. */
 type Way = (leader: Answer) => Answer;
 
 const TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 const RUNNING = "begins-at-once";
-/** The same for every leader that is asked. */
+/** Fixed ids, so that every leader receives the same ones. */
 const IDS = Array.from({ length: 100 }, (_, at) => ulid(at));
 const [FIRST = "", OTHER = ""] = IDS;
 
@@ -65,7 +65,7 @@ const HTTP_BODIES: readonly object[] = [
   { type: "process", data: "last" },
 ];
 
-/** With ids, as MeshCalls gives them. */
+/** Returns submissions with ids, as MeshCalls assigns them. */
 function submissions(): SubmitTaskRequest[] {
   const backoff = { type: "exponential", delayMs: 1_000, maxMs: 60_000, jitter: 0.25 } as const;
   const context = { backoff, idempotencyKey: undefined };
@@ -81,7 +81,7 @@ function submissions(): SubmitTaskRequest[] {
   return [...overHttp, ...ofClients].map((item, at) => ({ ...item, id: IDS[at] ?? "" }));
 }
 
-/** What is shown of each submission, all of which are sent twice; and how many the leader told in brief. */
+/** Sends every submission twice. Returns what the caller sees for each, and the number of brief responses. */
 async function shown(way: Way): Promise<{ readonly texts: string[]; readonly brief: number }> {
   const leader = submissionsLeader(RUNNING);
   let brief = 0;
@@ -100,7 +100,7 @@ async function shown(way: Way): Promise<{ readonly texts: string[]; readonly bri
   const caller = { call, inLogTime } as unknown as Pick<MeshCaller, "call" | "inLogTime">;
   const batcher = new SubmissionBatcher(batchSender(caller));
   const items = submissions();
-  // Half of them under their id, the others as new ones, which their keys may tell.
+  // Half keep their id. The others get a new id, so only their keys can deduplicate them.
   const again = items.map((item, at) => (at % 2 === 0 ? item : { ...item, id: IDS.at(-at) ?? "" }));
   const outcomes = [...(await batcher.add(items)), ...(await batcher.add(again))];
   const texts = outcomes.map((outcome, at) =>
@@ -111,10 +111,10 @@ async function shown(way: Way): Promise<{ readonly texts: string[]; readonly bri
   return { texts, brief };
 }
 
-/** A leader, or a node on the way, that does not know of brief answers. */
+/** A leader or forwarding node that does not support brief responses. */
 const ofOldNode: Way = (leader) => (request) => leader({ ...request, brief: undefined });
 
-/** The caller may submit, and does not see payloads. */
+/** A scoped caller that may submit but not read payloads. */
 const narrowed: Way = (leader) => async (request) => {
   const caller = new NarrowCaller({ queues: "all", payloads: new Set(["mails"]) }, () =>
     Promise.reject(new Error("no task is looked for")),
@@ -124,7 +124,7 @@ const narrowed: Way = (leader) => async (request) => {
   return caller.shown(await submitTasks(request, caller, ask as never));
 };
 
-/** The node makes the spans of a client that has none. */
+/** The node creates spans for a client that sends none. */
 const traced: Way = (leader) => {
   const tracer = new NodeTracerProvider().getTracer("test");
   const tracing = { tracer, chooseId: () => undefined, close: () => Promise.resolve() };
@@ -134,8 +134,8 @@ const traced: Way = (leader) => {
   return (request) => submit(request, context);
 };
 
-describe("a submission that is answered in brief", () => {
-  test("is shown as one that is answered with the whole task", async () => {
+describe("a submission that requests a brief response", () => {
+  test("looks the same as with a full response", async () => {
     const whole = await shown(ofOldNode);
     const inBrief = await shown((leader) => leader);
 
@@ -147,7 +147,7 @@ describe("a submission that is answered in brief", () => {
   test.each([
     { who: "a caller who does not see payloads", way: narrowed },
     { who: "a client whose spans the node makes", way: traced },
-  ])("is told whole to $who", async ({ way }) => {
+  ])("gets a full response for $who", async ({ way }) => {
     const whole = await shown((leader) => way(ofOldNode(leader)));
     const asked = await shown(way);
 

@@ -1,4 +1,4 @@
-// A leader that is broken, or none at all, answers submissions with what no leader says.
+// Tests how the client handles invalid submission responses from a faulty leader.
 import { ulid } from "ulid";
 import { expect, test } from "vitest";
 import { MeshRefusal } from "../../../src/rpc/calls/mesh-refusal.js";
@@ -22,7 +22,7 @@ const refused: Outcome = {
   value: { code: "gone", message: "", field: "", httpStatus: 410, retryAfterMs: 0, logTimeMs: 0 },
 };
 
-/** The ids of the tasks that callers are told of, or why there is none. */
+/** Returns the task id or error code that each caller receives. */
 async function told(outcomes: readonly Outcome[]): Promise<readonly (string | undefined)[]> {
   const results = outcomes.map((outcome) => ({ outcome }));
   const batcher = new SubmissionBatcher(() => Promise.resolve({ results }));
@@ -47,6 +47,6 @@ test.each<[string, readonly Outcome[], readonly string[]]>([
   ["no task", [submitted(undefined), like(0), submitted(third)], [unknown, unknown, third]],
   ["somebody else's", [submitted(ulid()), submitted(ulid(), false)], [unknown, unknown, unknown]],
   ["nothing", [undefined], [unknown, unknown, unknown]],
-])("a submission that is answered with %s", async (_what, outcomes, expected) => {
+])("a submission whose response has %s", async (_what, outcomes, expected) => {
   expect(await told(outcomes)).toEqual(expected);
 });

@@ -8,7 +8,7 @@ import type { PeerStub } from "../../../src/rpc/transport/unary-client.js";
 
 afterEach(() => vi.useRealTimers());
 
-test("a call to a starved mesh tries a second node after a silent one", async () => {
+test("a call to a CPU-starved mesh tries a second node after a timeout", async () => {
   vi.useFakeTimers();
   const members = ["a:1", "b:1"].map((address) => ({ id: address, address }));
   const channel = { getConnectivityState: () => connectivityState.READY };

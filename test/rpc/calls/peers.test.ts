@@ -1,4 +1,4 @@
-// Which node reads go to.
+// Tests which node is chosen for reads.
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import { AVOID_MS } from "../../../src/rpc/calls/fixed-limits.js";
 import { Peers } from "../../../src/rpc/calls/peers.js";
@@ -13,11 +13,11 @@ beforeEach(() => {
 afterEach(() => vi.useRealTimers());
 
 describe("reads", () => {
-  it("spare the leader", () => {
+  it("avoid the leader", () => {
     for (const leader of ["a:1", "b:1", "a:1"]) expect(peers.forReads(leader)).not.toBe(leader);
   });
 
-  it("go to the leader while no other node answers, and then to the other again", () => {
+  it("go to the leader only while no other node responds", () => {
     peers.avoid("b:1");
     expect(peers.forReads("a:1")).toBe("a:1");
     vi.advanceTimersByTime(AVOID_MS - 1);
@@ -28,7 +28,7 @@ describe("reads", () => {
     expect(peers.forReads("a:1")).toBe("b:1");
   });
 
-  it("go to some node where none has answered of late", () => {
+  it("go to any node if none has responded recently", () => {
     for (const { address } of members) peers.avoid(address);
 
     expect(["a:1", "b:1"]).toContain(peers.forReads("a:1"));

@@ -1,4 +1,4 @@
-// A TCP connection whose link is cut, slow or lossy behaves as in a network that is.
+// Tests that a TCP connection over a simulated cut, slow or lossy link behaves as on a real network.
 import { once } from "node:events";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
@@ -47,7 +47,7 @@ function dial(): LinkedSocket {
   return socket;
 }
 
-/** A connection that stands, and what has come back on it. */
+/** Returns an established connection and a getter for the data that it has received. */
 async function connection(): Promise<{ socket: LinkedSocket; received: () => string }> {
   const socket = dial();
   let text = "";
@@ -57,7 +57,7 @@ async function connection(): Promise<{ socket: LinkedSocket; received: () => str
   return { socket, received: () => text };
 }
 const cut = (from: string, to: string): void => table.set({ ...noImpairment(from, to), cut: true });
-/** Whatever passes at all over loopback has passed by then. */
+/** Waits long enough for any deliverable loopback data to arrive. */
 async function roundTrip(): Promise<void> {
   const probe = createServer((socket) => socket.end("x")).listen(0, "127.0.0.1");
   await once(probe, "listening");
@@ -72,7 +72,7 @@ async function roundTrip(): Promise<void> {
 }
 
 describe("a link without a rule", () => {
-  test("passes everything both ways, and the end", async () => {
+  test("passes data both ways, and the end of the stream", async () => {
     const { socket, received } = await connection();
 
     socket.write("there");
@@ -82,7 +82,7 @@ describe("a link without a rule", () => {
     expect([heard, received()]).toEqual(["there", "and back"]);
   });
 
-  test("passes what is written in many pieces, in order and whole", async () => {
+  test("passes many small writes completely and in order", async () => {
     const { socket } = await connection();
     const pieces = Array.from({ length: 2_000 }, (_, at) => `${at},`);
 
@@ -94,7 +94,7 @@ describe("a link without a rule", () => {
 });
 
 describe("a cut", () => {
-  test("is silence for the connections that stand; what was sent comes after the heal, in order", async () => {
+  test("stalls open connections, and delivers their data in order after healing", async () => {
     const { socket, received } = await connection();
     cut("a", "b");
     cut("b", "a");
@@ -108,7 +108,7 @@ describe("a cut", () => {
     await waitFor("it has come", () => heard === "one two three" && received() === "back");
   });
 
-  test("of one direction leaves the other one as it is", async () => {
+  test("in one direction does not affect the other", async () => {
     const { socket, received } = await connection();
     cut("a", "b");
 
@@ -122,7 +122,7 @@ describe("a cut", () => {
   test.each([
     ["there", "a", "b"],
     ["back", "b", "a"],
-  ])("of the way %s lets no connection be made, and refuses none", async (_way, from, to) => {
+  ])("on the way %s stalls new connections without refusing them", async (_way, from, to) => {
     cut(from, to);
 
     const socket = dial();
@@ -133,7 +133,7 @@ describe("a cut", () => {
     await once(socket, "connect");
   });
 
-  test("hides that a side has left; what it had sent under the cut is gone with it", async () => {
+  test("hides a local close and discards the data sent during the cut", async () => {
     const { socket } = await connection();
     const [peer] = accepted;
     cut("a", "b");
@@ -147,7 +147,7 @@ describe("a cut", () => {
     expect(heard).toBe("");
   });
 
-  test("hides that the peer has gone, until it is healed", async () => {
+  test("hides a reset by the peer until it is healed", async () => {
     const { socket } = await connection();
     cut("b", "a");
     accepted[0]?.resetAndDestroy();
@@ -158,7 +158,7 @@ describe("a cut", () => {
     await waitFor("it is told", () => socket.destroyed);
   });
 
-  test("stops a writer that does not stop by itself: the link takes up a bounded amount", async () => {
+  test("applies backpressure, because the link buffers a limited amount", async () => {
     const { socket } = await connection();
     cut("a", "b");
 
@@ -171,7 +171,7 @@ describe("a cut", () => {
     expect(socket.writableNeedDrain).toBe(true);
   });
 
-  test("for a time heals by itself", async () => {
+  test("with a duration heals automatically", async () => {
     const { socket } = await connection();
     table.set({ ...noImpairment("a", "b"), cut: true, forMs: 50 });
     socket.write("late");
@@ -183,7 +183,7 @@ describe("a cut", () => {
 });
 
 describe("a slow link", () => {
-  test("delivers after its delay, in order, whatever the jitter", async () => {
+  test("delivers in order after its delay, despite jitter", async () => {
     const { socket } = await connection();
     table.set({ ...noImpairment("a", "b"), delayMs: 30, jitterMs: 60 });
     const sentAtMs = performance.now();
@@ -194,7 +194,7 @@ describe("a slow link", () => {
     expect(performance.now() - sentAtMs).toBeGreaterThanOrEqual(30);
   });
 
-  test("takes its bandwidth's time for what is sent on it", async () => {
+  test("delays data according to its bandwidth", async () => {
     const { socket } = await connection();
     table.set({ ...noImpairment("a", "b"), bytesPerSecond: 10_000 });
     const sentAtMs = performance.now();
@@ -207,7 +207,7 @@ describe("a slow link", () => {
 });
 
 describe("a lossy link", () => {
-  test("loses and repeats messages at its rates, the same ones for the same seed", () => {
+  test("drops and duplicates messages at its rates, deterministically for a seed", () => {
     const messages = Array.from({ length: 2_000 }, (_, at) => at);
     const survivors = (seed: number): readonly number[] => {
       const own = new LinkTable(seed);
@@ -224,7 +224,7 @@ describe("a lossy link", () => {
     expect(survivors(2)).not.toEqual(arrived);
   });
 
-  test("is late with what a connection sends, and loses none of it", async () => {
+  test("delays a connection's data but loses none", async () => {
     const { socket } = await connection();
     table.set({ ...noImpairment("a", "b"), lossRate: 0.5 });
 
@@ -245,14 +245,14 @@ describe("a rule", () => {
     ["duplicateRate", { duplicateRate: Number.NaN }],
     ["bytesPerSecond", { bytesPerSecond: Number.POSITIVE_INFINITY }],
     ["forMs", { forMs: 86_400_001 }],
-  ])("with a bad %s is refused by that name, and nothing changes", (field, fault) => {
+  ])("with an invalid %s is rejected and changes nothing", (field, fault) => {
     expect(() => table.set({ ...noImpairment("a", "b"), cut: true, ...fault })).toThrow(
       expect.objectContaining({ name: "InvalidLinkRule", field }),
     );
     expect(table.rules()).toEqual([]);
   });
 
-  test("takes the place of the one before; one that changes nothing takes it away", () => {
+  test("replaces the previous rule, and an empty rule removes it", () => {
     cut("a", "b");
     table.set({ ...noImpairment("a", "b"), delayMs: 5 });
     expect(table.rules()).toMatchObject([{ cut: false, delayMs: 5 }]);

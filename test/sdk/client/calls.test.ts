@@ -1,4 +1,4 @@
-// What a client sends, in which calls, and what it does where nodes do not answer: against fake nodes.
+// Tests what a client sends, how it batches calls and how it handles unresponsive nodes, against fake nodes.
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
@@ -35,7 +35,7 @@ const nodeAt = (at: number): FakeNode => {
   if (node === undefined) throw new Error(`there is no node ${at}`);
   return node;
 };
-/** How many submissions each call had that came to the mesh. */
+/** Returns the number of submissions in each call that reached the mesh. */
 const callSizes = () =>
   nodes.flatMap(({ submissions }) => submissions.map((call) => call.items.length));
 
@@ -70,9 +70,9 @@ describe("connecting", () => {
     expect(nodeAt(0).tasks.get(id)?.data).toBe('{"to":"a@b.c"}');
   });
 
-  test("calls go through the nodes that can be reached, where the leader cannot", async () => {
+  test("uses reachable nodes if the leader is unreachable", async () => {
     for (const node of nodes) {
-      // As behind a port that is forwarded: the nodes reach one another, and hand on what is the leader's.
+      // As with port forwarding, the nodes reach each other and forward calls to the leader.
       node.leader = { id: "n9", address: "127.0.0.1:1" };
       node.members = [node.leader];
       node.behaviour = "answer";
@@ -87,7 +87,7 @@ describe("connecting", () => {
     await outside.close();
   });
 
-  test("says which addresses nobody answered at, and what to do", async () => {
+  test("reports the addresses that it tried and what to check", async () => {
     const connecting = connect({ nodes: "127.0.0.1:1", timeoutMs: 300 });
 
     await expect(connecting).rejects.toMatchObject({ name: "UnavailableError", code: "no_node" });
@@ -96,7 +96,7 @@ describe("connecting", () => {
     );
   });
 
-  test("asks the gateway again where none of the nodes is left that it named", async () => {
+  test("queries the gateway again if all known nodes are gone", async () => {
     const gateway = createServer((_request, response) => {
       const members = nodes.map(({ id, address }) => ({ id, address }));
       response.end(JSON.stringify({ members }));
@@ -122,14 +122,14 @@ describe("connecting", () => {
     ["token", { nodes: "localhost:1", token: "two words" }],
     ["password", { nodes: "localhost:1", password: "secret" }],
     ["options", null],
-  ])("refuses what names no mesh, and says what is wrong: %s", async (field, options) => {
+  ])("rejects invalid options and names the field: %s", async (field, options) => {
     const connecting = connect(options as ConnectOptions);
 
     await expect(connecting).rejects.toMatchObject({ code: "invalid_field", field });
   });
 
   test.each([undefined, [], "localhost", "http://localhost:50051", ["a:1", 2]])(
-    "refuses %j as nodes",
+    "rejects %j as nodes",
     async (given) => {
       const connecting = connect({ nodes: given as string });
 
@@ -220,7 +220,7 @@ describe("a mesh that is down", () => {
 });
 
 describe("submissions at the same time", () => {
-  test("share calls, without waiting for more than what is there", async () => {
+  test("are batched without added delay", async () => {
     const handles = await Promise.all(
       Array.from({ length: 500 }, (_, at) => client.submit("note", at)),
     );
@@ -230,7 +230,7 @@ describe("submissions at the same time", () => {
     expect(callSizes().length).toBeLessThanOrEqual(4);
   });
 
-  test("are refused each by itself", async () => {
+  test("are rejected individually", async () => {
     nodeAt(0).rejectionOfType.set("emial", {
       ...problem,
       ...{ code: "unknown_type", message: "no active worker handles emial", field: "type" },
@@ -261,7 +261,7 @@ describe("submissions at the same time", () => {
     expect(outcomes.map(({ error }) => error?.code)).toEqual(["timed_out", "invalid_field"]);
   });
 
-  test("are not held up by one that cannot be encoded", async () => {
+  test("are not blocked by one that cannot be encoded", async () => {
     const good = client.submit("note", 1);
     const bad = client.submit("note", 1, { priority: "urgent" as "high" });
 
@@ -269,7 +269,7 @@ describe("submissions at the same time", () => {
     expect((await good).created).toBe(true);
   });
 
-  test("are bounded, and the error says so", async () => {
+  test("are rejected as overloaded beyond the limit", async () => {
     nodeAt(0).behaviour = "hang";
     const giveUp = new AbortController();
     const waiting = Array.from({ length: MAX_OPEN_CALLS }, () =>
@@ -285,8 +285,8 @@ describe("submissions at the same time", () => {
   });
 });
 
-describe("a submission whose leader does not answer", () => {
-  test("is sent to the next one under the same id, and is one task", async () => {
+describe("a submission whose leader does not respond", () => {
+  test("is resent to the next leader with the same id, and creates one task", async () => {
     nodeAt(0).behaviour = "keep_and_hang";
     const submitting = client.submit("note", 1);
     await vi.waitFor(() => expect(nodeAt(0).submissions).toHaveLength(1));
@@ -298,7 +298,7 @@ describe("a submission whose leader does not answer", () => {
     expect([...nodeAt(2).tasks.keys()]).toEqual([id]);
   });
 
-  test("ends with its time, and says that it may have been taken", async () => {
+  test("times out and reports that it may have been accepted", async () => {
     await connectToLeader();
     nodeAt(0).behaviour = "keep_and_hang";
 
@@ -308,7 +308,7 @@ describe("a submission whose leader does not answer", () => {
     await expect(submitting).rejects.toThrow("may or may not have been accepted");
   });
 
-  test("is given up with its signal, and is not sent where it waits for a call", async () => {
+  test("can be aborted, and is then not sent if it was still queued", async () => {
     const leader = nodeAt(0);
     leader.behaviour = "hang";
     const sent = () => leader.submissions.flatMap(({ items }) => items);
@@ -374,10 +374,10 @@ test.each([
   expect(Math.max(...sizes)).toBeLessThan(1_000_000);
 });
 
-describe("what was submitted", () => {
+describe("a submission", () => {
   const tasks = defineTasks({ email: task({ data: z.object({ to: z.email() }) }) });
 
-  test("is held to its schema before it is sent, as the worker will read it", async () => {
+  test("is validated against its schema before it is sent", async () => {
     const typed = await connect({ nodes: nodeAt(0).address, tasks });
 
     const submitting = typed.submit("email", { to: "nobody" });
@@ -397,7 +397,7 @@ describe("what was submitted", () => {
     ["runAt", { options: { runAt: new Date("tomorrow") } }],
     ["retries", { options: { retries: 3 } }],
   ])(
-    "is refused with the name of what is wrong: %s",
+    "is rejected with the name of the invalid field: %s",
     async (field, { data = 1, options = {} }: { data?: unknown; options?: object }) => {
       const submitting = client.submit("note", data, options);
 
@@ -406,7 +406,7 @@ describe("what was submitted", () => {
   );
 });
 
-describe("what JavaScript lets through", () => {
+describe("an invalid argument from untyped JavaScript", () => {
   const nothing = null as unknown as object;
   const some = (given: object): never => given as never;
 
@@ -419,24 +419,24 @@ describe("what JavaScript lets through", () => {
     ["rate", () => client.queues.limit("q", some({ rate: {} }))],
     ["cron", () => client.schedules.put("s", some({ task: { type: "note" } }))],
     ["task", () => client.schedules.put("s", some({ cron: "@daily" }))],
-  ])("is refused by its name, and costs no call: %s", async (field, call) => {
+  ])("is rejected by name, without a call: %s", async (field, call) => {
     await expect(call()).rejects.toMatchObject({ code: "invalid_field", field });
   });
 
-  test("is refused by itself among many tasks", async () => {
+  test("fails only its own task in a batch", async () => {
     const [bad, good] = await client.submitMany([some(nothing), { type: "note", data: 1 }]);
 
     expect(bad?.error).toMatchObject({ code: "invalid_field", field: "task" });
     expect(good?.handle?.created).toBe(true);
   });
 
-  test("is refused for a watch when it is made", () => {
+  test("is rejected when a watch is created", () => {
     expect(() => client.watch(some({ ids: "x" }))).toThrow("ids must be an array of strings");
   });
 });
 
 describe("a closed client", () => {
-  test("lets submissions come to their end, ends those who wait, and takes no more", async () => {
+  test("finishes pending submissions, and rejects waits and new calls", async () => {
     const handle = await client.submit("note", 1);
     nodeAt(1).holdReads = nodeAt(2).holdReads = nodeAt(0).holdReads = true;
     const waiting = handle.result();

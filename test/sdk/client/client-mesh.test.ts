@@ -1,4 +1,4 @@
-// The client against a mesh of three real nodes, some of which go away.
+// Tests the client against a real three-node mesh, including node failures.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import {
   type Client,
@@ -34,7 +34,7 @@ async function all<Item>(items: AsyncIterable<Item>): Promise<Item[]> {
 }
 
 describe("a task", () => {
-  test("gives its result to whoever has its handle, or its id", async () => {
+  test("returns its result by handle or by id", async () => {
     const handle = await client.submit("process", "hi", { queue: "results" });
 
     const result = await handle.result();
@@ -57,14 +57,14 @@ describe("a task", () => {
     },
   );
 
-  test("looks as it does over HTTP", async () => {
+  test("has the same JSON as over HTTP", async () => {
     const { id } = await client.submit("process", "hi", { queue: "looks", priority: "high" });
     const seen = await client.wait(id);
 
     expect(JSON.parse(JSON.stringify(seen))).toEqual(await mesh.http.task(id));
   });
 
-  test("that is dead or cancelled rejects with the task and why", async () => {
+  test("that is dead or cancelled rejects with the task and the reason", async () => {
     const failing = await client.submit("fail", { times: 9 }, { maxAttempts: 1 });
     const held = await client.submit("hold", { ms: 60_000 });
     const cancelled = expect(held.result()).rejects.toMatchObject({ code: "cancelled" });
@@ -80,7 +80,7 @@ describe("a task", () => {
     expect(await client.retry(failing.id)).toMatchObject({ id: failing.id, attempts: 0 });
   });
 
-  test("that goes on is not waited for longer than asked, and goes on", async () => {
+  test("keeps running after a wait for it times out", async () => {
     const { id } = await client.submit("hold", { ms: 60_000 });
 
     const waiting = client.wait(id, { timeoutMs: 100 });
@@ -90,11 +90,11 @@ describe("a task", () => {
   });
 });
 
-describe("the nodes are found", () => {
+describe("node discovery", () => {
   test.each([
     ["through a gateway", () => ({ gateway: mesh.http.url })],
     ["in the registry", () => ({ registry: { url: mesh.redis.url, mesh: "test" } })],
-  ])("%s, and are then called themselves", async (_way, place) => {
+  ])("works %s, and the nodes are then called directly", async (_way, place) => {
     const found = await connect({ ...place(), tasks });
 
     const handle = await found.submit("process", "hi", { queue: "found" });
@@ -103,7 +103,7 @@ describe("the nodes are found", () => {
     await found.close();
   });
 
-  test("not by another name of the mesh, and the error says so", async () => {
+  test("fails with a clear error if the mesh name is wrong", async () => {
     const connecting = connect({ registry: mesh.redis.url, timeoutMs: 1_500 });
 
     await expect(connecting).rejects.toMatchObject({ code: "no_node" });
@@ -112,7 +112,7 @@ describe("the nodes are found", () => {
 });
 
 describe("tasks", () => {
-  test("are listed over as many pages as there are", async () => {
+  test("are listed across all pages", async () => {
     const count = 250;
     const outcomes = await client.submitMany(
       Array.from({ length: count }, () => ({ type: "note", data: null, queue: "many" })),
@@ -126,7 +126,7 @@ describe("tasks", () => {
 });
 
 describe("a watch", () => {
-  test("tells each change once and in order, although the node goes away that serves it", async () => {
+  test("reports each change once and in order, even if its node restarts", async () => {
     const changes = client.watch({ queue: "watched" });
     await changes.ready();
     const seen: string[] = [];
@@ -167,7 +167,7 @@ describe("queues and schedules", () => {
     expect((await all(client.queues.list())).map(({ name }) => name)).toContain("mail");
   });
 
-  test("a schedule is put, found and deleted", async () => {
+  test("a schedule is created, read and deleted", async () => {
     const put = await client.schedules.put("nightly", {
       cron: "0 3 * * *",
       timezone: "Europe/Berlin",
@@ -198,7 +198,7 @@ describe("queues and schedules", () => {
     await client.schedules.delete("held");
   });
 
-  test("a schedule that makes no sense is refused with the field at fault", async () => {
+  test("an invalid schedule is rejected with the name of the field", async () => {
     const putting = client.schedules.put("odd", {
       cron: "every day",
       task: { type: "process", data: "" },
@@ -208,8 +208,8 @@ describe("queues and schedules", () => {
   });
 });
 
-describe("while the leader goes away", () => {
-  test("every submission is taken once, and its result comes", async () => {
+describe("during a leader failure", () => {
+  test("every submission is accepted once and returns its result", async () => {
     const submitted: Promise<string>[] = [];
     const submitting = setInterval(() => {
       submitted.push(client.submit("process", "x", { queue: "failover" }).then(({ id }) => id));
@@ -228,7 +228,7 @@ describe("while the leader goes away", () => {
     await mesh.whole(3);
   }, 60_000);
 
-  test("calls go on where the old leader is cut off from the others, and still answers", async () => {
+  test("calls continue if the old leader is partitioned but still responds", async () => {
     const leader = await mesh.leader();
     const others = await mesh.followers();
 

@@ -1,4 +1,4 @@
-// The programs of docs/guide/migration.md, one with BullMQ and one with taskmesh, run as they are printed.
+// Runs the BullMQ and taskmesh programs in docs/guide/migration.md exactly as printed.
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -14,7 +14,7 @@ let mesh: TestMesh;
 beforeAll(async () => {
   buildCli();
   mesh = await startMesh({ nodes: 1 });
-  // As an application has them that has installed both.
+  // Simulates an application that has installed both packages.
   const packages = path.join(folder, "node_modules");
   mkdirSync(packages);
   symlinkSync(packageRoot, path.join(packages, "taskmesh"));
@@ -25,7 +25,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true });
 }, 60_000);
 
-/** @returns its last line; before it, taskmesh tells of the attempt that failed */
+/** @returns the last line of output, because taskmesh logs the failed attempt before it */
 async function resultOf(name: string): Promise<string | undefined> {
   const program = new RegExp("```js\n(// With " + name + "\n.*?)```", "s").exec(page)?.[1];
   if (program === undefined) throw new Error(`the page has no program with ${name}`);

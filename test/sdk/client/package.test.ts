@@ -1,5 +1,4 @@
-// The package as an application has it: installed, in either kind of module, type-checked, and with the
-// program of the documentation run as it is printed.
+// Tests the installed package: both module formats, its types, and the documented example exactly as printed.
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -46,15 +45,15 @@ const use = `
 test.each([
   ["an ES module", "main.mjs", 'import { connect } from "taskmesh/client";'],
   ["a CommonJS module", "main.cjs", 'const { connect } = require("taskmesh/client");'],
-])("it is used from %s", async (_kind, name, line) => {
+])("the package can be used from %s", async (_kind, name, line) => {
   const result = await runProgram(process.execPath, [write(name, line + use)]);
 
   expect(result.output).toContain('{"output":"Processed: hi"}');
   expect(result.ok).toBe(true);
 });
 
-describe("the program of the documentation", () => {
-  test("does what it says, as it is printed", async () => {
+describe("the documented example", () => {
+  test("runs as printed", async () => {
     const options = { module: ts.ModuleKind.ESNext, target: ts.ScriptTarget.ES2022 };
     const { outputText } = ts.transpileModule(example, { compilerOptions: options });
 
@@ -66,14 +65,14 @@ describe("the program of the documentation", () => {
     });
   });
 
-  test("is the one on the page", () => {
+  test("matches the code in the guide", () => {
     const page = readFileSync(path.join(root, "docs/guide/client.md"), "utf8");
 
     expect(page).toContain(`\`\`\`ts\n${example}\`\`\``);
   });
 });
 
-test("its types hold in a strict project that checks those of its packages, too", async () => {
+test("the types compile in a strict project without skipLibCheck", async () => {
   const cts = `import { connect } from "taskmesh/client";\n${use}`;
   write("example.mts", example);
   write("use.cts", cts);

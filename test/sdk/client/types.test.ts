@@ -1,4 +1,4 @@
-// What the compiler lets an application ask, by the types that it has declared.
+// Tests the compile-time checks that an application gets from its declared task types.
 import { describe, expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import {
@@ -26,12 +26,12 @@ const tasks = defineTasks({
 type Typed = Client<typeof tasks>;
 declare const client: Typed;
 
-test("the types of an application are there at run time, too, by their names", () => {
+test("task type names are available at run time", () => {
   expect(Object.keys(tasks)).toEqual(["email", "remind"]);
 });
 
 describe("a client with task types", () => {
-  test("takes their names and their data, and knows their results", () => {
+  test("checks names and data, and infers results", () => {
     const submit = () => client.submit("email", { to: "a@b.c" });
     const later = () => client.handle("email", "01M8CAF30E4WZZGW7WTYK8212A").result();
 
@@ -42,7 +42,7 @@ describe("a client with task types", () => {
     expectTypeOf<Parameters<typeof client.submit<"remind">>[1]>().toEqualTypeOf<{ at: string }>();
   });
 
-  test("holds the data of each of many tasks to its own type", () => {
+  test("checks the data of each task in submitMany", () => {
     type Item = Parameters<Typed["submitMany"]>[0][number];
 
     expectTypeOf<{ type: "email"; data: { to: string } }>().toExtend<Item>();
@@ -50,7 +50,7 @@ describe("a client with task types", () => {
     expectTypeOf<{ type: "emial"; data: { to: string } }>().not.toExtend<Item>();
   });
 
-  test("holds schedules to them as well", () => {
+  test("checks the task of a schedule", () => {
     type Scheduled = Parameters<Typed["schedules"]["put"]>[1]["task"];
 
     expectTypeOf<{ type: "remind"; data: { at: string } }>().toExtend<Scheduled>();
@@ -58,7 +58,7 @@ describe("a client with task types", () => {
   });
 });
 
-test("a client without them takes any type and any data", () => {
+test("a client without task types accepts any type and data", () => {
   type Any = Awaited<ReturnType<typeof connect>>;
 
   expectTypeOf<Parameters<Any["submit"]>[0]>().toEqualTypeOf<string>();

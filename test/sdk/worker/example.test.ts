@@ -1,4 +1,4 @@
-// The examples in the documentation do what they say.
+// Tests the worker examples in the documentation.
 import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { Readable } from "node:stream";
 import { fileURLToPath } from "node:url";
@@ -12,7 +12,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-/** Runs an example as it is printed; resolves once it says something. */
+/** Runs an example unmodified. Resolves on its first output. */
 async function start(example: string): Promise<ChildProcessByStdio<null, Readable, Readable>> {
   const file = fileURLToPath(new URL(`../../../docs/examples/${example}`, import.meta.url));
   const program = spawn(process.execPath, [file], {
@@ -24,7 +24,7 @@ async function start(example: string): Promise<ChildProcessByStdio<null, Readabl
   return program;
 }
 
-test("the worker of the example counts words, and ends in order when it is told to", async () => {
+test("the example worker counts words and shuts down cleanly on SIGTERM", async () => {
   const program = await start("word-worker.mjs");
   const end = ended(program);
 
@@ -37,7 +37,7 @@ test("the worker of the example counts words, and ends in order when it is told 
   expect(program.signalCode).toBe("SIGTERM");
 });
 
-test("the worker that speaks the protocol by itself runs tasks, too", async () => {
+test("the example worker that uses the protocol directly runs tasks", async () => {
   await start("protocol-worker.mjs");
 
   const tasks = await Promise.all(

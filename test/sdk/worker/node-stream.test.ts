@@ -1,4 +1,5 @@
-// A worker's stream among nodes that answer late: one node is left for the next, but not all of them for one another.
+// Tests a worker's stream against slow nodes. The worker leaves a silent node, but does not cycle through nodes
+// that are all slow.
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { createServer } from "node:tls";
@@ -16,7 +17,7 @@ import type { LeaderChannel } from "../../../src/worker/agent/worker-agent.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const LEASE_MS = 200;
-/** Longer than half a lease, for which a worker waits at first. */
+/** Longer than the worker's initial timeout of half a lease. */
 const LATE_MS = 150;
 const IN_A_ROW = 20;
 const STALLS = 5;
@@ -28,8 +29,9 @@ afterEach(() => {
 });
 
 /**
- * A node that answers every keepalive so long after it came; from the `SLOWER_FROM`th on `laterMs`, or never.
- * @param others whom it names besides itself
+ * Starts a node that responds to each keepalive after `lateMs`. From keepalive `SLOWER_FROM` on, it responds
+ * after `laterMs`, or never if that is Infinity.
+ * @param others the other nodes that it lists in its welcome
  */
 async function startNode(
   lateMs: number,
@@ -70,7 +72,10 @@ async function startNode(
   return address;
 }
 
-/** A worker that asks for a lease whenever it has one. @param onLease hears how many one node has brought in a row */
+/**
+ * Starts a worker stream that renews its lease continuously.
+ * @param onLease receives the number of consecutive leases from the current node
+ */
 function attach(
   addresses: readonly string[],
   onLease: (inARow: number) => void,
@@ -109,7 +114,7 @@ function attach(
   return left;
 }
 
-test("a worker stays at a node where all of them are as slow", async () => {
+test("a worker stays on one node if all nodes are equally slow", async () => {
   const addresses = [await startNode(LATE_MS), await startNode(LATE_MS)];
   let most = 0;
 
@@ -118,7 +123,7 @@ test("a worker stays at a node where all of them are as slow", async () => {
   await waitFor("one node brings leases for long", () => most >= IN_A_ROW);
 });
 
-test("a worker does not leave a node that has become slower for another one that may be as slow", async () => {
+test("a worker stays on a node that slows down gradually", async () => {
   const addresses = [await startNode(LATE_MS / 2, LATE_MS), await startNode(0)];
   let leases = 0;
 
@@ -138,13 +143,13 @@ test("a worker with a long lease waits out a sudden delay", async () => {
   expect(left).toEqual([]);
 });
 
-test("a worker does not leave a node for the time in which it stood still itself", async () => {
+test("a worker does not blame a node for its own stall", async () => {
   const addresses = [await startNode(0), await startNode(0)];
   let leases = 0;
 
   const left = attach(addresses, () => {
     leases += 1;
-    // What the node answers meanwhile is read after timers that are due.
+    // After the stall, expired timers fire before the node's response is read.
     if (leases <= STALLS) setImmediate(() => standStill(2 * LEASE_MS));
   });
 
@@ -152,7 +157,7 @@ test("a worker does not leave a node for the time in which it stood still itself
   expect(left).toEqual([]);
 });
 
-test("a worker does not try a silent node again by its other name", async () => {
+test("a worker does not retry a silent node under another address", async () => {
   const heir = await startNode(0);
   const silent = await startNode(0, Infinity, [heir]);
   const name = silent.replace("127.0.0.1", "localhost");

@@ -14,7 +14,7 @@ const countTo: Handler<{ readonly to: number }, { sum: number; at?: Date }> = (t
 };
 
 describe("runHandler", () => {
-  test("gives the result of a handler, and a fake context what it has said", async () => {
+  test("returns the handler's result, and the fake context records progress and logs", async () => {
     const context = fakeContext();
 
     expect(await runHandler(countTo, { to: 2 }, context)).toEqual({ sum: 3 });
@@ -22,7 +22,7 @@ describe("runHandler", () => {
     expect(context.lines).toEqual([{ level: "info", message: "counted", fields: { sum: 3 } }]);
   });
 
-  test("throws what the handler throws, such as that it was told to stop", async () => {
+  test("rethrows the handler's error, such as an abort", async () => {
     const context = fakeContext({ attempt: 2 });
     context.abort("timed-out");
 
@@ -31,7 +31,7 @@ describe("runHandler", () => {
     });
   });
 
-  test("sends data and result through JSON, as a mesh does, and refuses what is none", async () => {
+  test("passes data and result through JSON, and rejects a result that is not JSON", async () => {
     const echo: Handler = (task) => task.data;
 
     expect(await runHandler(echo, { at: new Date(0), gone: undefined })).toEqual({

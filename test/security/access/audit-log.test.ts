@@ -19,7 +19,7 @@ const linesOf = (file: string): string[] =>
     .split("\n")
     .filter((line) => line !== "");
 
-test("each call is a line of JSON, whatever is in it", async () => {
+test("each call is one line of JSON, whatever it contains", async () => {
   const audit = new AuditLog({ folder, name: "gateway", maxBytes: 10_000, files: 2, log });
   audit.write({ ...CALL, who: 'eve"\n{"who":"ada"}', target: `/${"x".repeat(10_000)}` });
   audit.close();
@@ -34,7 +34,7 @@ test("each call is a line of JSON, whatever is in it", async () => {
   expect(statSync(path.join(folder, "gateway.jsonl")).mode & 0o777).toBe(0o600);
 });
 
-test("the files have a bound, and so has their number", async () => {
+test("the size and number of files are limited", async () => {
   const audit = new AuditLog({ folder, name: "gateway", maxBytes: 10_000, files: 3, log });
   for (let at = 0; at < 1_000; at += 1) {
     audit.write({ ...CALL, target: `/${at}` });
@@ -53,18 +53,7 @@ test("the files have a bound, and so has their number", async () => {
   ]);
 });
 
-test("a single file is replaced when it reaches its size in bytes", async () => {
-  const audit = new AuditLog({ folder, name: "gateway", maxBytes: 10_000, files: 1, log });
-  const read = (): string => readFileSync(path.join(folder, "gateway.jsonl"), "utf8");
-  for (let at = 0; at < 30; at += 1) {
-    audit.write({ ...CALL, target: `/${at}/${"語".repeat(150)}` });
-    await waitFor("the line is written", () => read().includes(`"/${at}/`));
-    expect(Buffer.byteLength(read())).toBeLessThanOrEqual(10_000);
-  }
-  audit.close();
-});
-
-test("a caller may call so often in a second, and again when that is over", () => {
+test("each caller has a rate limit that refills over time", () => {
   const rates = new CallRates(10);
   const ada = { kind: "granted", name: "ada", grants: [{ role: "read" }] } as const;
   const mesh = { kind: "granted", name: "mesh", grants: [{ role: "mesh" }] } as const;

@@ -1,11 +1,12 @@
-// A process that ends before its audit log is open: why it ends is what is to be read.
+// Tests a process that exits before its audit log is open. The exit listener must not hide the reason for the
+// exit.
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { AuditLog } from "../../../src/security/access/audit-log.js";
 
-test("the end of a process waits for no audit log that is not open yet", () => {
+test("the exit listener does not throw if the audit log is not open yet", () => {
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-audit-"));
   const before = new Set(process.listeners("exit"));
   const log = { info: () => undefined, warn: () => undefined };

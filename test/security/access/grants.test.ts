@@ -10,8 +10,8 @@ import {
 
 const granted = (grants: readonly Grant[]) => ({ kind: "granted", name: "ada", grants }) as const;
 
-describe("what is granted", () => {
-  test("opens a right for the queues of every role that has it", () => {
+describe("a grant", () => {
+  test("gives a right on the queues of every role that includes it", () => {
     const grants: readonly Grant[] = [
       { role: "submit", queues: ["mail"] },
       { role: "operate", queues: ["reports"] },
@@ -25,7 +25,7 @@ describe("what is granted", () => {
     expect(reachOf(grants, "mesh")).toBeUndefined();
   });
 
-  test("is written as it is read", () => {
+  test("survives a text round trip", () => {
     for (const text of ["read", "submit:mail", "operate:mail,reports"]) {
       const grant = parseGrant(text);
       expect(grant && grantText(grant)).toBe(text);
@@ -39,13 +39,13 @@ describe("what is granted", () => {
     ["no queue behind a colon", [parseGrant("read:")], "which must"],
     ["a name that no queue has", [parseGrant("read:a b")], "a b"],
     ["more queues than are searched", [parseGrant(`read:${[...Array(21).keys()].join()}`)], "20"],
-  ] as const)("is refused where it is %s", ([, grants, words]) => {
+  ] as const)("is rejected for %s", ([, grants, words]) => {
     expect(grantsFault(grants.flatMap((grant) => grant ?? []))).toContain(words);
   });
 });
 
-describe("the caller whom a gateway names", () => {
-  test("arrives as he was, whatever his name", () => {
+describe("the caller that a gateway forwards", () => {
+  test("survives a round trip with any name", () => {
     const ada = { ...granted([{ role: "read", queues: ["mail"] }]), name: "Ada, \n ☃" };
 
     expect(parseCaller(callerText(ada))).toEqual(ada);
@@ -59,11 +59,11 @@ describe("the caller whom a gateway names", () => {
     "null",
     '{"name":"a","grants":[]}',
     '{"name":"a","grants":[{"role":1}]}',
-  ])("is nobody where he cannot be read: %s", (text) => {
+  ])("is undefined if it cannot be parsed: %s", (text) => {
     expect(parseCaller(text)).toBeUndefined();
   });
 
-  test("is believed of the mesh's own processes alone", () => {
+  test("is trusted only from the mesh's own processes", () => {
     expect(mayNameCallers(granted([{ role: "mesh" }]))).toBe(true);
     expect(mayNameCallers(granted([{ role: "admin" }]))).toBe(false);
     const identity = (role: "gateway" | "client") => ({ mesh: "test", role, name: "x" });

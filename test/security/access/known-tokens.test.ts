@@ -6,10 +6,10 @@ import { changeTokenFile } from "../../../src/security/access/token-file.js";
 import { TestTokens } from "../../support/tokens.js";
 
 const DAY_MS = 86_400_000;
-/** It is looked at when the test says so. */
+/** Long enough that only the test triggers a reload. */
 const lookMs = 2 ** 30;
 
-describe("the tokens that a process knows", () => {
+describe("known tokens", () => {
   let tokens: TestTokens;
   let known: KnownTokens;
   const told: string[] = [];
@@ -29,7 +29,7 @@ describe("the tokens that a process knows", () => {
     tokens.remove();
   });
 
-  test("tell who shows one, and know no other one", () => {
+  test("identify the holder of a valid token and reject any other", () => {
     const holder = known.holderOf(tokens.admin);
     const last = tokens.admin.at(-2) === "A" ? "B" : "A";
     const forged = tokens.admin.slice(0, -2) + last + tokens.admin.slice(-1);
@@ -40,7 +40,7 @@ describe("the tokens that a process knows", () => {
     }
   });
 
-  test("are in a file that its owner alone can read, and that opens nothing", () => {
+  test("are stored as hashes in a file that only its owner can read", () => {
     const text = readFileSync(tokens.file, "utf8");
 
     expect(statSync(tokens.file).mode & 0o777).toBe(0o600);
@@ -48,7 +48,7 @@ describe("the tokens that a process knows", () => {
     expect(text).toContain('"hash"');
   });
 
-  test("are new ones when the file is", () => {
+  test("are reloaded when the file changes", () => {
     const ada = tokens.add("ada", "read");
     const before = known.holderOf(ada);
     known.look();
@@ -64,7 +64,7 @@ describe("the tokens that a process knows", () => {
     expect(told).toHaveLength(2);
   });
 
-  test("stay while the file is half written or gone, which is told of when it lasts", () => {
+  test("are kept while the file is invalid, which is logged if it persists", () => {
     const text = readFileSync(tokens.file, "utf8");
     for (const broken of [text.slice(0, 100), "", '{"tokens":[{}]}']) {
       writeFileSync(tokens.file, broken);
@@ -80,7 +80,7 @@ describe("the tokens that a process knows", () => {
     expect(told.filter((line) => line.includes("still in use"))).toHaveLength(3);
   });
 
-  test("end when their time is up", () => {
+  test("expire", () => {
     const ada = tokens.addUntil("ada", new Date(Date.now() + DAY_MS).toISOString(), "read");
     known.look();
 
@@ -92,7 +92,7 @@ describe("the tokens that a process knows", () => {
   });
 
   describe("and a session", () => {
-    test("stands for its token until its time is up, or its token is removed", () => {
+    test("is valid until it expires or its token is removed", () => {
       const begun = known.begin(tokens.admin, DAY_MS);
       const text = begun?.text ?? "";
 
@@ -103,7 +103,7 @@ describe("the tokens that a process knows", () => {
       expect(known.holderOfSession(text).kind).toBe("stranger");
     });
 
-    test("is not longer than its token, and cannot be made longer", () => {
+    test("does not outlive its token and cannot be extended", () => {
       const expiresAt = new Date(Date.now() + DAY_MS).toISOString();
       const ada = tokens.addUntil("ada", expiresAt, "read");
       known.look();
@@ -116,7 +116,7 @@ describe("the tokens that a process knows", () => {
       expect(known.holderOfSession(longer).kind).toBe("stranger");
     });
 
-    test("is begun by nobody who has read the file", () => {
+    test("cannot be forged from the token file", () => {
       const text = readFileSync(tokens.file, "utf8");
       const [, id = ""] = /"id": "(\w+)"/.exec(text) ?? [];
       const [, hash = ""] = /"hash": "([\w-]+)"/.exec(text) ?? [];
@@ -128,7 +128,7 @@ describe("the tokens that a process knows", () => {
   });
 });
 
-test("two commands that change the tokens at a time lose none", () => {
+test("concurrent changes to the token file are rejected, not lost", () => {
   const tokens = new TestTokens();
 
   expect(() =>

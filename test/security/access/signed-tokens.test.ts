@@ -1,4 +1,4 @@
-// Tokens of an identity provider, signed here with keys of its own.
+// Tests JWTs from an identity provider, signed with test keys.
 import { randomUUID } from "node:crypto";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -55,7 +55,7 @@ async function holderOf(token: string, settings: object = {}): Promise<unknown> 
 
 const ADA = { kind: "granted", name: "jwt:ada" };
 
-test("their holder has the roles that a claim names, or stands for", async () => {
+test("the holder gets the roles that a claim names or maps to", async () => {
   const own = await sign({ roles: ["read", "submit:mail", "unknown"] });
   const nested = await sign({ realm_access: { roles: ["ops", "shop", "others"] } });
   const roles = ["ops=operate", "shop=submit:mail"];
@@ -76,7 +76,7 @@ test.for([
   ["of another provider", { iss: "https://elsewhere.example" }, "iss"],
   ["without a role", {}, "role"],
   ["that would be one of the mesh's own", { roles: ["mesh"] }, "role"],
-] as const)("one %s opens nothing", async ([, claims, words]) => {
+] as const)("a token %s is rejected", async ([, claims, words]) => {
   const holder = await holderOf(
     await sign({ ...(words === "role" ? {} : { roles: ["read"] }), ...claims }),
   );
@@ -84,7 +84,7 @@ test.for([
   expect(holder).toEqual({ kind: "stranger", reason: expect.stringContaining(words) as string });
 });
 
-test("one that is signed with a key of somebody else, or with none, opens nothing", async () => {
+test("a token with a wrong signature or none is rejected", async () => {
   const good = await sign({ roles: ["read"] });
   const [head = "", body = "", signature = ""] = good.split(".");
   const none = Buffer.from('{"alg":"none"}').toString("base64url");
@@ -99,7 +99,7 @@ test("one that is signed with a key of somebody else, or with none, opens nothin
   }
 });
 
-test("one whose key has left the file opens nothing more", async () => {
+test("a token is rejected after its key is removed from the file", async () => {
   const file = path.join(folder, "changing.json");
   writeFileSync(file, keySet);
   const { access } = configSchema.parse({
@@ -121,7 +121,7 @@ test("one whose key has left the file opens nothing more", async () => {
   signed.close();
 });
 
-test("their keys are fetched from where the provider has them", async () => {
+test("keys are fetched from the provider's URL", async () => {
   const server = createServer((_request, response) => response.end(keySet));
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const { port } = server.address() as AddressInfo;
@@ -134,7 +134,7 @@ test("their keys are fetched from where the provider has them", async () => {
   expect(await holderOf(token, { keysUrl: gone })).toMatchObject({ kind: "stranger" });
 });
 
-test("one whose key the provider has withdrawn opens nothing more, and others do while he is away", async () => {
+test("a token survives a provider outage, but not the withdrawal of its key", async () => {
   let answer: string | undefined = keySet;
   let unanswered = 0;
   const server = createServer((_request, response) => {
@@ -164,7 +164,7 @@ test("one whose key the provider has withdrawn opens nothing more, and others do
 
 const HOUR_MS = 3_600_000;
 
-/** Signed tokens of a configuration, judged anew by whoever asks. */
+/** Creates a SignedTokens from `access.jwt` settings. */
 function signedTokens(settings: object, log?: FileLog): SignedTokens {
   const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
   const { access } = configSchema.parse({ access: { ...files, jwt: { ...ISSUER, ...settings } } });
@@ -172,7 +172,7 @@ function signedTokens(settings: object, log?: FileLog): SignedTokens {
   return new SignedTokens(access.jwt, log);
 }
 
-test("one that was refused by a clock that was ahead counts soon after that is set right", async () => {
+test("a token rejected because the clock was ahead is accepted soon after the clock is fixed", async () => {
   vi.useFakeTimers({ toFake: ["Date", "performance"] });
   const signed = signedTokens({ keysFile });
   const token = await sign({ roles: ["read"] });
@@ -188,7 +188,7 @@ test("one that was refused by a clock that was ahead counts soon after that is s
   signed.close();
 });
 
-test("one that is signed with a new key counts though the clock was set back since the keys were fetched", async () => {
+test("a token with a new key is accepted even if the clock was set back since the last fetch", async () => {
   let keys = '{"keys":[]}';
   const server = createServer((_request, response) => response.end(keys));
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));

@@ -1,4 +1,4 @@
-// A file that is read again when it changes, looked at by the test's hand.
+// Tests reloading of a changed file. The test triggers each check itself.
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -15,7 +15,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-/** Only what begins with "good" can be used. */
+/** Accepts only content that starts with "good". */
 function read(from: string): string {
   let text: string;
   try {
@@ -27,12 +27,12 @@ function read(from: string): string {
   return text;
 }
 
-test("tells the newest reason why a file is not taken, once, and keeps what there was", () => {
+test("logs each new reload error once, and keeps the previous content", () => {
   const warned: string[] = [];
   const log = { info: () => undefined, warn: (message: string) => void warned.push(message) };
   const watched = new WatchedFile({ file, read, log });
   const lookTwice = (): void => {
-    // What is so at one look alone may be a file that is being written.
+    // One failed check is not reported, because the file may be partly written.
     watched.look();
     watched.look();
   };

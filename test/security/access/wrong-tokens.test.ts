@@ -6,7 +6,7 @@ import { TestTokens } from "../../support/tokens.js";
 const ATTACKER = "10.0.0.7";
 const ID = "4f1c09aa37be";
 
-/** As many as come at once; those that were looked at. */
+/** Sends a burst of wrong tokens and returns how many were checked. */
 function guess(wrong: WrongTokens, address: string, id: string | undefined, nowMs: number): number {
   return Array.from({ length: 5 * WRONG_AT_ONCE }).filter(() => {
     const isHeldUp = wrong.heldUp({ address, id }, nowMs) !== undefined;
@@ -15,7 +15,7 @@ function guess(wrong: WrongTokens, address: string, id: string | undefined, nowM
 }
 
 describe("guesses at one token", () => {
-  test("are looked at so many times at once, then once a second, for each address by itself", () => {
+  test("are limited per address to a burst, then one per second", () => {
     const wrong = new WrongTokens();
 
     expect(guess(wrong, ATTACKER, ID, 0)).toBe(WRONG_AT_ONCE);
@@ -26,7 +26,7 @@ describe("guesses at one token", () => {
     });
   });
 
-  test("do not hold up who shows another token at the same address, as behind a proxy", () => {
+  test("do not block another token from the same address, as behind a proxy", () => {
     const wrong = new WrongTokens();
     guess(wrong, ATTACKER, ID, 0);
 
@@ -34,7 +34,7 @@ describe("guesses at one token", () => {
   });
 });
 
-test("tokens that there are not are answered with when to try again, once there were too many", () => {
+test("unknown tokens get a retry delay after too many attempts", () => {
   const wrong = new WrongTokens();
   const answers = Array.from({ length: WRONG_AT_ONCE + 1 }, () =>
     wrong.count({ address: ATTACKER, id: undefined }, 0),
@@ -54,7 +54,7 @@ test.each([
   expect(networkOf(address)).toBe(network);
 });
 
-describe("while somebody guesses at a token", () => {
+describe("while a token is being guessed", () => {
   let tokens: TestTokens;
   let known: KnownTokens;
   const at = (address: string, token: string) => known.holderAt(() => address, token);
@@ -69,7 +69,7 @@ describe("while somebody guesses at a token", () => {
     tokens.remove();
   });
 
-  test("its holder is let in from elsewhere, and from then on beside the guesser, too", () => {
+  test("its holder is accepted from another address, and then also from the attacker's", () => {
     const forged = `${tokens.admin.slice(0, -43)}${"A".repeat(43)}`;
     const refused = Array.from({ length: 1_000 }, () => at(ATTACKER, forged)).filter(
       (answer) => answer.kind === "stranger" && answer.retryAfterMs !== undefined,
@@ -80,7 +80,7 @@ describe("while somebody guesses at a token", () => {
     expect(at(ATTACKER, tokens.admin).kind).toBe("granted");
   });
 
-  test("one that has expired is called expired, however often it comes", () => {
+  test("an expired token is always reported as expired", () => {
     const expiresAt = new Date(Date.now() - 1_000).toISOString();
     const old = tokens.addUntil("old", expiresAt, "read");
     known.look();

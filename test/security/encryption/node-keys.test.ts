@@ -1,4 +1,5 @@
-// The keys of a node: what the first one seals all open, and a file that has changed is in use at once.
+// Tests a node's keyring: the first key encrypts, every key decrypts, and a changed file takes effect
+// immediately.
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -36,7 +37,7 @@ function nodeWith(keysFile: string | undefined) {
   return { keys, seals: new Seals(keys) };
 }
 
-test("what was sealed before the keys were changed over opens, also where the change was not seen yet", () => {
+test("old and new data decrypt after a rotation, even on a node that has not reloaded yet", () => {
   const first = rotate();
   const [one, other] = [nodeWith(file), nodeWith(file)];
   const old = one.seals.seal('"old"', place);
@@ -50,7 +51,7 @@ test("what was sealed before the keys were changed over opens, also where the ch
   expect(other.keys.trouble).toBeUndefined();
 });
 
-test("a node without the key says which it is, once, and until it has it", () => {
+test("a node reports a missing key once, by id", () => {
   const id = rotate();
   const sealed = nodeWith(file).seals.seal('"x"', place);
   const { keys, seals } = nodeWith(undefined);
@@ -65,7 +66,7 @@ test("a node without the key says which it is, once, and until it has it", () =>
   expect(log).toEqual([expect.stringContaining(`the key ${id}`)]);
 });
 
-test("without keys texts stay as they are, and none can be made to look sealed", () => {
+test("without keys, text stays plain and cannot pass for ciphertext", () => {
   rotate();
   const sealed = nodeWith(file).seals.sealWords("x", place);
   const { seals } = nodeWith(undefined);
@@ -75,7 +76,7 @@ test("without keys texts stay as they are, and none can be made to look sealed",
   expect(seals.open(forged, place)).toBe(sealed.slice(1));
 });
 
-test("a text that looks sealed is sealed like any other", () => {
+test("text that looks like ciphertext is encrypted like any other", () => {
   rotate();
   const { seals } = nodeWith(file);
   const sealed = seals.sealWords("x", place);
@@ -87,7 +88,7 @@ test.each([
   ["no JSON", "{", /is not valid JSON/],
   ["no key", '{"keys":[]}', /keys/],
   ["a short key", '{"keys":[{"id":"a","secret":"AAAA"}]}', /32 bytes/],
-])("a file with %s is refused", (_, content, words) => {
+])("a file with %s is rejected", (_, content, words) => {
   writeFileSync(file, content);
 
   expect(() => nodeWith(file)).toThrow(words);

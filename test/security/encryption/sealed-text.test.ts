@@ -1,4 +1,4 @@
-// A sealed text opens with its key in its place, and nowhere else.
+// Tests that ciphertext decrypts only with its key and for its original owner and field.
 import { randomBytes } from "node:crypto";
 import { describe, expect, test } from "vitest";
 import {
@@ -16,7 +16,7 @@ test.each([
   ["nothing", ""],
   ["a short text", '"Hello"'],
   ["a long one", "ä€😀".repeat(1_000)],
-])("opens as it was: %s", (_, text) => {
+])("survives an encryption round trip: %s", (_, text) => {
   for (const extent of ["whole", "in-pieces"] as const) {
     const sealed = sealText(text, key, place, extent);
 
@@ -25,12 +25,12 @@ test.each([
   }
 });
 
-test("is no JSON text, so that none is ever taken for it", () => {
+test("ciphertext is not valid JSON, so the two cannot be confused", () => {
   expect(() => JSON.parse(seal('"Hello"')) as unknown).toThrow(SyntaxError);
   expect(isSealed(JSON.stringify(seal("x")))).toBe(false);
 });
 
-describe("does not open", () => {
+describe("decryption fails", () => {
   const other = { id: "a1", secret: randomBytes(32) };
 
   test.each([
@@ -41,7 +41,7 @@ describe("does not open", () => {
     expect(() => openText(seal('"Hello"'), opener, where)).toThrow(NotGenuine);
   });
 
-  test("where any of its characters was changed, or it was cut", () => {
+  test("if any character is changed or the text is truncated", () => {
     const sealed = seal('"Hello"');
     const begin = sealed.lastIndexOf(".") + 1;
     for (let at = begin; at < sealed.length - 1; at += 1) {
@@ -51,7 +51,7 @@ describe("does not open", () => {
     expect(() => openText(sealed.slice(0, -4), key, place)).toThrow(NotGenuine);
   });
 
-  test("where pieces have changed places", () => {
+  test("if pieces are reordered", () => {
     const sealed = sealText("x".repeat(2_000), key, place, "in-pieces");
     const [head = "", id = "", first = "", second = "", third = "", ...rest] = sealed.split(".");
 
@@ -60,7 +60,7 @@ describe("does not open", () => {
   });
 });
 
-test("of a text in pieces there is what was not cut off, to the last whole character", () => {
+test("truncated piecewise ciphertext decrypts up to the last whole character", () => {
   const text = "€".repeat(1_000);
   const sealed = sealText(text, key, place, "in-pieces");
 
@@ -72,7 +72,7 @@ test("of a text in pieces there is what was not cut off, to the last whole chara
   expect(lengths).toEqual([32, 192, 672]);
 });
 
-test("the same text is sealed the same way in its place, and in no other one", () => {
+test("encryption is deterministic for one owner and field, and differs for another", () => {
   expect(seal("x")).toBe(seal("x"));
   expect(seal("x")).not.toBe(sealText("x", key, { ...place, owner: "task 2" }, "whole"));
 });

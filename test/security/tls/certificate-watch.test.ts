@@ -6,7 +6,7 @@ import { TestCertificates } from "../../support/certificates.js";
 
 const NODE = { role: "node", id: "n1" } as const;
 const DAY_MS = 86_400_000;
-/** It is looked at when the test says so. */
+/** Long enough that only the test triggers a reload. */
 const lookMs = 2 ** 30;
 
 const span = (fromDays: number, toDays: number): Span => {
@@ -35,7 +35,7 @@ describe("the certificate of a process", () => {
     return new CertificateWatch({ mesh: "shop", holder, files, log, lookMs });
   };
 
-  test("is replaced when its files are, and the new one is told of once", async () => {
+  test("is reloaded when its files change, which is logged once", async () => {
     const watched = watch();
     const before = watched.current;
     let changes = 0;
@@ -51,7 +51,7 @@ describe("the certificate of a process", () => {
     expect(told).toEqual([expect.stringContaining("reloaded ")]);
   });
 
-  test("stays as it was while the files do not fit together, which is told of when it lasts", async () => {
+  test("is kept while the files do not match, which is reported if it persists", async () => {
     const watched = watch();
     const before = watched.current;
     const { certificate, key } = certificates.filesOf(NODE);
@@ -81,13 +81,13 @@ describe("the certificate of a process", () => {
       (file: string) => writeFileSync(file, readFileSync(file, "utf8").slice(0, 200)),
       "contains no valid PEM certificate",
     ],
-  ])("is refused at the start where it %s", (_what, spoil, words) => {
+  ])("is rejected at startup if it %s", (_what, spoil, words) => {
     spoil(certificates.filesOf(NODE).certificate);
 
     expect(() => watch()).toThrow(words);
   });
 
-  test("is refused where it is that of another node, another mesh or another CA", async () => {
+  test("is rejected if it belongs to another node, mesh or CA", async () => {
     const other = await TestCertificates.create("shop", [NODE]);
     const files = certificates.filesOf(NODE);
     await certificates.issue({ role: "node", id: "n2" });
@@ -108,7 +108,7 @@ describe("the certificate of a process", () => {
     ["has expired", span(-10, -2), /expired on .*, 2 days ago: renew it/],
     ["is not valid yet", span(3, 90), /is not valid before .*, 3 days from now/],
     ["soon expires", span(-85, 5), /expires in 5 days, on .*: renew it/],
-  ])("that %s is told of in words", async (_what, when, words) => {
+  ])("that %s causes a warning", async (_what, when, words) => {
     await certificates.issue(NODE, when);
 
     const watched = watch();

@@ -4,7 +4,7 @@ import { identityOf, identityUri, namesIn } from "../../../src/security/tls/iden
 const identityIn = (subjectAltName: string) => identityOf({ subjectAltName });
 
 describe("the holder of a certificate", () => {
-  test("is who its URI names, whatever other names there are", () => {
+  test("is identified by its URI, whatever other names it has", () => {
     const node = { mesh: "shop", role: "node", name: "n1" } as const;
 
     expect(identityUri(node)).toBe("taskmesh://shop/node/n1");
@@ -20,11 +20,11 @@ describe("the holder of a certificate", () => {
     ["has a path behind its name", "URI:taskmesh://shop/node/n1/n2"],
     ["speaks for two", "URI:taskmesh://shop/node/n1, URI:taskmesh://shop/node/n2"],
     ["has another scheme", "URI:https://shop/node/n1"],
-  ])("is nobody where it %s", (_why, names) => {
+  ])("is undefined if the certificate %s", (_why, names) => {
     expect(identityIn(names)).toBeUndefined();
   });
 
-  test("is not who stands inside of another name, which Node.js writes in quotes", () => {
+  test("is not taken from a URI inside another name, which Node.js quotes", () => {
     const hostile = 'DNS:"a, URI:taskmesh://shop/node/n1", URI:taskmesh://shop/client/eve';
 
     expect(namesIn(hostile).map(({ kind }) => kind)).toEqual(["DNS", "URI"]);
