@@ -1,5 +1,5 @@
-// Reads the configuration that a process runs with: file, then environment, then defaults, checked
-// as a whole. Every fault is reported at once.
+// Loads the configuration from the file, the environment and defaults, and validates it as a whole. All errors
+// are reported together.
 import { isUtf8 } from "node:buffer";
 import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
@@ -20,24 +20,24 @@ export interface LoadOptions {
   readonly env?: Environment;
   /** Default: process.cwd(). */
   readonly cwd?: string;
-  /** Settings of the command line; they win over the environment. Default: none. */
+  /** Command-line settings, which override the environment. Default: none. */
   readonly flags?: readonly Override[];
-  /** Folder of the package, where a file is looked for last. Default: this package's. */
+  /** Package directory, the last place searched for a file. Default: this package's. */
   readonly packageRoot?: string;
-  /** What one setting asks for beside it may be missing: for the commands that make it. Default: no. */
+  /** Skips cross-section validation, for commands that create the missing settings. Default: false. */
   readonly isUnfinished?: boolean;
-  /** Whether unknown TASKMESH_ variables are ignored instead of rejected. Default: no. */
+  /** Whether unknown TASKMESH_ variables are ignored instead of rejected. Default: false. */
   readonly allowsUnknownVariables?: boolean;
   /** Receives problems that do not prevent loading. */
   readonly onWarning?: ((warning: string) => void) | undefined;
 }
 
 export interface LoadedConfig {
-  /** Paths of files and folders in it are absolute. */
+  /** All file and directory paths in it are absolute. */
   readonly config: Config;
-  /** The file that was read; undefined where none was found and defaults hold. */
+  /** The file that was read. Undefined if none was found. */
   readonly file: string | undefined;
-  /** Where the value of a leaf comes from. */
+  /** Returns the source of a setting's value. */
   readonly sourceOf: (path: readonly string[]) => ValueSource;
 }
 
@@ -47,7 +47,7 @@ export interface ValueSource {
   readonly place?: string;
 }
 
-/** What is the path of a file or a folder. */
+/** Settings that hold a file or directory path. */
 const PATHS = [
   ["nodes", "dataDir"],
   ["worker", "handlers"],
@@ -71,11 +71,13 @@ interface FileContent {
 }
 
 /**
- * Reads the configuration. The file is `file`, else TASKMESH_CONFIG, else cluster.config.json in the
- * working folder, else in the package's folder. Relative paths in it are relative to the file; those
- * in the environment or in flags, and the default without a file, are relative to the working folder.
- * So is the data directory when the package's file is used as the fallback.
- * @throws ConfigError with every fault of file and environment.
+ * Loads the configuration. The file is the first of `file`, TASKMESH_CONFIG, cluster.config.json in the working
+ * directory, and the one in the package directory.
+ *
+ * Relative paths in the file resolve against its directory. Paths from the environment or flags, and defaults
+ * without a file, resolve against the working directory. So does the data directory when the package's file is
+ * the fallback.
+ * @throws ConfigError listing every error in the file and the environment.
  */
 export function loadConfig(options: LoadOptions = {}): LoadedConfig {
   const env = options.env ?? process.env;
@@ -157,7 +159,7 @@ function readFile(file: string | undefined): FileContent {
   }
 }
 
-// Sets one leaf in a copy; what is no object is left for the schema to refuse.
+// Returns a copy with one setting replaced. Non-objects are left for the schema to reject.
 function withOverride(input: unknown, override: Override): unknown {
   return setAt(input, override.path, override.value);
 }

@@ -1,4 +1,4 @@
-// Section `redis` of the configuration.
+// The `redis` section of the configuration.
 import { z } from "zod";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import { host, milliseconds, port } from "./value-types.js";
@@ -11,7 +11,7 @@ const URL_RULE =
 
 const HIGHEST_DATABASE = 65_535;
 
-/** The path of a URL, or `db` of its query, is the number of a database. */
+/** Whether the URL's path and `db` parameter are each empty or a valid database number. */
 function namesDatabase(url: string): boolean {
   if (!URL.canParse(url)) return true;
   const { pathname, searchParams } = new URL(url);

@@ -5,7 +5,7 @@ import { NAME, NAME_RULE } from "../../contract/input/identifiers.js";
 import { QUEUE_LIMITS as MAX, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { milliseconds } from "./value-types.js";
 
-// The sections `queue`, `queues` and `balancer`: when tasks run, and on which node.
+// The `queue`, `queues` and `balancer` sections control when and on which node tasks run.
 
 const MAX_QUEUES = 1_000;
 
@@ -124,7 +124,7 @@ export const balancer = z
   .prefault({})
   .describe("Load balancing across nodes. The leader's values are used.");
 
-// Retries in the configuration: of attempts that failed, and of tasks that lost their node.
+// Retry settings for failed attempts and for tasks that lost their node.
 
 const backoff = z
   .strictObject({
@@ -190,7 +190,6 @@ export const retries = z
   })
   .prefault({});
 
-// Section `limits` of the configuration.
 
 export const limits = z
   .strictObject({

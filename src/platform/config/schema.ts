@@ -1,5 +1,5 @@
-// The one description of the configuration: types, bounds, defaults and the words that explain them.
-// docs/cluster.config.schema.json is generated from it.
+// Defines the configuration: types, limits, defaults and descriptions. docs/cluster.config.schema.json is
+// generated from it.
 import { z } from "zod";
 import { isWildcard } from "../../contract/input/host-port.js";
 import {
@@ -271,7 +271,7 @@ const metrics = z
   .prefault({})
   .describe("Prometheus metrics for nodes. The gateway serves its own metrics on its HTTP port.");
 
-/** Each part by itself: what another part asks for may be missing. Unknown keys are refused. */
+/** Validates each section independently, without cross-section rules. Rejects unknown keys. */
 export const unfinishedConfigSchema = z.strictObject({
   $schema: z.string().optional(),
   mesh: name.default("taskmesh").describe("Mesh name, used in the prefix of its Redis keys."),
@@ -296,7 +296,7 @@ export const unfinishedConfigSchema = z.strictObject({
   log,
 });
 
-/** The whole configuration. */
+/** The full schema, including cross-section rules. */
 export const configSchema = unfinishedConfigSchema.superRefine((config, context) => {
   for (const [path, message] of [
     [["tls", "insecure"], exposureOf(config)],
@@ -308,5 +308,5 @@ export const configSchema = unfinishedConfigSchema.superRefine((config, context)
   }
 });
 
-/** Configuration with every default in place. */
+/** The configuration with all defaults applied. */
 export type Config = Readonly<z.infer<typeof configSchema>>;

@@ -3,8 +3,7 @@ import { z } from "zod";
 import { isLoopback } from "../../contract/input/host-port.js";
 import { milliseconds } from "./value-types.js";
 
-// Section `tls` of the configuration, and the rule that nothing listens beyond this machine without it
-// unless somebody has said so.
+// The `tls` section. Listening on a non-loopback address without TLS requires an explicit opt-in.
 
 const file = (name: string) => z.string().min(1).default(name);
 
@@ -40,7 +39,7 @@ interface Listening {
   readonly metrics: { readonly host: string; readonly enabled: boolean };
 }
 
-/** What is wrong with `tls.insecure` where something would listen beyond this machine without TLS. */
+/** Returns an error for `tls.insecure` if a server would listen on a non-loopback address without TLS. */
 export function exposureOf(config: Listening): string | undefined {
   if (config.tls.folder !== undefined || config.tls.insecure) return undefined;
   const { nodes, gateway, metrics } = config;
@@ -58,7 +57,7 @@ export function exposureOf(config: Listening): string | undefined {
   );
 }
 
-// Section `access` of the configuration: who may call, besides whoever has a certificate.
+// The `access` section configures authentication other than by certificate.
 
 const HOUR_MS = 3_600_000;
 
@@ -160,7 +159,7 @@ export const access = z
   })
   .prefault({});
 
-/** What is wrong with `access.tokensFile` where an identity provider would be the only way in. */
+/** Returns an error for `access.tokensFile` if an identity provider would be the only way to authenticate. */
 export function missingTokens({ access: { jwt: signed, tokensFile } }: Access): string | undefined {
   if (signed === undefined || tokensFile !== undefined) return undefined;
   return (
@@ -174,7 +173,7 @@ interface Access {
   readonly tls: { readonly folder?: string | undefined };
 }
 
-/** What is wrong with `access.meshTokenFile` where the processes of the mesh could not prove themselves. */
+/** Returns an error for `access.meshTokenFile` if mesh processes could not authenticate to each other. */
 export function unprovenMesh({
   access: { tokensFile, meshTokenFile },
   tls,
@@ -187,9 +186,9 @@ export function unprovenMesh({
   );
 }
 
-// Section `encryption` of the configuration: what nodes keep of tasks, unreadable to whoever has the disk.
+// The `encryption` section configures encryption of task data at rest.
 
-/** Encrypted, a third is added, and what a task is given must go from node to node in one message of 64 MiB. */
+/** Encryption adds a third to the size, and a task's input must fit in one 64 MiB message between nodes. */
 const MAX_BODY_BYTES = 41_943_040;
 
 export const encryption = z
@@ -206,7 +205,7 @@ export const encryption = z
   })
   .prefault({});
 
-/** What is wrong with `limits.bodyBytes` where the data of a task could not be handed on once it is encrypted. */
+/** Returns an error for `limits.bodyBytes` if encrypted task data could be too large to send between nodes. */
 export function unsealableBodies(config: {
   readonly encryption: z.infer<typeof encryption>;
   readonly limits: { readonly bodyBytes: number };

@@ -1,4 +1,4 @@
-// What several sections of the configuration are made of.
+// Value types shared by several configuration sections.
 import { z } from "zod";
 import { isHost } from "../../contract/input/host-port.js";
 
@@ -9,7 +9,7 @@ export const host = z
   .min(1)
   .refine(isHost, "must be a name or an IP address, without a port and without brackets");
 export const milliseconds = (min: number, max: number) => z.int().min(min).max(max);
-/** Bound of the heap of a process that `taskmesh up` starts, in MB. */
+/** Heap limit in MB of a process started by `taskmesh up`. */
 export const heapMb = z.int().min(128).max(65_536).default(512);
 export const name = z
   .string()

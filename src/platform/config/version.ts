@@ -1,4 +1,4 @@
-// The version of this package, as its processes tell it.
+// The package version that processes report.
 import { readFileSync } from "node:fs";
 import { z } from "zod";
 

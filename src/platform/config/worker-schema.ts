@@ -1,4 +1,4 @@
-// The section `worker`: what a node runs, how much of it, and for how long.
+// The `worker` section: a node's handlers, concurrency and time limits.
 import { z } from "zod";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import { milliseconds, name } from "./value-types.js";

@@ -1,10 +1,13 @@
 // Errors of the registry that a caller can act on.
 
-/** A node with Raft state of one mesh met the formation record of another under the same mesh name. */
+/**
+ * The registry has a formation record for a different mesh with the same name as the one in this node's Raft
+ * state.
+ */
 export class MeshMismatch extends Error {
   override readonly name = "MeshMismatch";
 
-  /** @param isSuperseded whether the mesh that was found has taken the place of the node's own */
+  /** @param isSuperseded whether the mesh that was found replaced the node's own */
   constructor(
     nodeId: string,
     ownMeshId: string,
@@ -23,8 +26,8 @@ export class MeshMismatch extends Error {
 }
 
 /**
- * A node was removed from its mesh, and another one has joined under its name since: its log is not what the
- * mesh takes it for.
+ * The node was removed from its mesh, and another has since joined with its ID. Its log is not the one that the
+ * mesh associates with that ID.
  */
 export class NodeReplaced extends Error {
   override readonly name = "NodeReplaced";
@@ -38,11 +41,11 @@ export class NodeReplaced extends Error {
   }
 }
 
-/** Another process has begun to start under the name of this node, and has not come to an end with it. */
+/** Another process is still starting with this node's ID. */
 export class NameTaken extends Error {
   override readonly name = "NameTaken";
 
-  /** @param starter host and address of the other one */
+  /** @param starter host and address of the other process */
   constructor(id: string, starter: string) {
     super(
       `another process is starting as ${id} (${starter}): stop it, or use a different ` +
@@ -51,7 +54,7 @@ export class NameTaken extends Error {
   }
 }
 
-/** Redis sent what the registry's scripts never answer. */
+/** Redis sent a reply that the registry's scripts never return. */
 export class RegistryReplyError extends Error {
   override readonly name = "RegistryReplyError";
 }

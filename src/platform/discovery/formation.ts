@@ -1,5 +1,5 @@
-// First formation of a mesh: however many nodes start at once, one initial membership comes out.
-// The decision is one script in Redis (scripts/form.lua); here is the waiting around it.
+// Bootstraps a mesh. Nodes that start concurrently agree on one initial membership. A Redis script
+// (scripts/form.lua) decides atomically, and this module waits and retries.
 import { ulid } from "ulid";
 import type { BasicLogger } from "../telemetry/logger.js";
 import { decodeFormation, type Formation, type FormationMember } from "./records.js";
@@ -7,41 +7,40 @@ import type { FormReply, RegistryScripts } from "./registry-scripts.js";
 import type { RegistryView } from "./registry-watch.js";
 
 const REDIS_RETRY_MS = 250;
-/** Looks again even where no change was heard: a notification can be lost. */
+/** Poll interval, in case a notification is lost. */
 const POLL_MS = 2_000;
 const LOG_EVERY_MS = 5_000;
 
 export type FormationOutcome =
-  /** In the initial membership: starts Raft with it. */
+  /** The node is an initial member and starts Raft with this membership. */
   | {
       readonly kind: "founder";
       readonly meshId: string;
       readonly members: readonly FormationMember[];
-      /** How many of the members vote. */
+      /** Number of members that are voters. */
       readonly voters: number;
     }
-  /** Not in it: asks one of the members for admission. */
+  /** The node is not an initial member and asks a member for admission. */
   | {
       readonly kind: "joiner";
       readonly meshId: string;
       readonly members: readonly FormationMember[];
       /**
-       * The id has been seen with Raft state before, and has none now. Its old vote is lost: it
-       * must leave the membership before it may come back.
+       * The ID previously had Raft state and now has none. Its vote is lost, so it must be removed from the
+       * membership before it rejoins.
        */
       readonly stateLost: boolean;
     };
 
 export interface FormationOptions {
   readonly nodeId: string;
-  /** Nodes that form a new mesh together. */
+  /** Number of nodes required to bootstrap a mesh. */
   readonly expect: number;
-  /** How many of them vote, where this one forms it. */
+  /** Number of voters, if this node bootstraps the mesh. */
   readonly voters: number;
   /**
-   * Time that an empty registry is given before a mesh is formed in it. Living nodes of a wiped
-   * registry write themselves into it again within a heartbeat, so a little more than one is safe;
-   * 0 only where no other mesh can be alive.
+   * Delay before bootstrapping in an empty registry. Live nodes re-register within one heartbeat after a wipe,
+   * so slightly more than one heartbeat is safe. Use 0 only if no other mesh can be running.
    */
   readonly settleMs: number;
   readonly scripts: RegistryScripts;
@@ -50,8 +49,8 @@ export interface FormationOptions {
 }
 
 /**
- * Waits until the mesh is formed, forming it as soon as that can be decided. Only for nodes without
- * Raft state, registered already. Rejects with the signal's reason when it is aborted.
+ * Waits until the mesh exists, bootstrapping it as soon as possible. The node must be registered and have no
+ * Raft state. Rejects with the signal's reason on abort.
  */
 export async function joinFormation(
   options: FormationOptions,
@@ -61,7 +60,7 @@ export async function joinFormation(
   const log = new WaitingLog(options);
   for (;;) {
     signal.throwIfAborted();
-    // Armed before asking, so that a change between the answer and the wait is not missed.
+    // Subscribe first, so that a change between the reply and the wait is not missed.
     const wake = new Wake(options.watch, signal);
     try {
       const reply = await attempt(options, meshId);
@@ -102,7 +101,7 @@ function pauseMs(reply: FormReply | undefined): number {
   return reply.kind === "settling" ? Math.min(reply.leftMs, POLL_MS) : POLL_MS;
 }
 
-/** Ends a wait at the first change of the registry, at the abort, or when the time is up. */
+/** A wait that finishes on the first registry change, on abort or on timeout. */
 class Wake {
   readonly #signal: AbortSignal;
   readonly #woken: Promise<void>;
@@ -129,7 +128,7 @@ class Wake {
   }
 }
 
-/** Says now and then what is waited for, and at once when that changes. */
+/** Logs the reason for waiting periodically, and immediately when it changes. */
 class WaitingLog {
   readonly #options: FormationOptions;
   #last = "";

@@ -1,19 +1,19 @@
 // Names of the registry's keys in Redis. scripts/leases.lua builds some of the same names.
 import { keyPrefix } from "../redis/endpoint.js";
 
-/** Key builder of one mesh's registry; all share the hash tag, hence one slot of a Redis Cluster. */
+/** Builds the registry keys of one mesh. They share a hash tag, and therefore a Redis Cluster slot. */
 export class RegistryKeys {
-  /** What every key of the registry starts with. */
+  /** Prefix of every registry key. */
   readonly prefix: string;
-  /** SET of the ids that have, or had a moment ago, a record. */
+  /** SET of the node IDs that have, or recently had, a record. */
   readonly index: string;
-  /** String: who formed the mesh, see formation-record.ts. */
+  /** String: the mesh's formation record. See records.ts. */
   readonly formation: string;
   /** SET of the ids that have been seen with Raft state. */
   readonly stateful: string;
-  /** String: when this registry was first asked to form a mesh, in milliseconds of Redis's clock. */
+  /** String: time of the first bootstrap attempt, in milliseconds on the Redis clock. */
   readonly since: string;
-  /** Pub/sub channel of changes, see notification.ts. */
+  /** Pub/sub channel for changes. See records.ts. */
   readonly channel: string;
 
   constructor(mesh: string) {
@@ -31,15 +31,14 @@ export class RegistryKeys {
     return `${this.prefix}node:${id}`;
   }
 
-  /** String with expiry: who starts under the name of a node. */
+  /** String with expiry: the process that is starting with this node ID. */
   turn(id: string): string {
     return `${this.prefix}turn:${id}`;
   }
 }
 
-// What each kind of key of the registry holds, in words for people: `taskmesh redis` shows them.
 
-/** Every kind of key that the registry has in Redis, what varies in angle brackets. */
+/** Describes each kind of registry key for `taskmesh redis`. Variable parts are in angle brackets. */
 export function registryKeyKinds(mesh: string) {
   const keys = new RegistryKeys(mesh);
   return [

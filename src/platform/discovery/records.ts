@@ -2,7 +2,6 @@
 import { z } from "zod";
 import { parseHostPort } from "../../contract/input/host-port.js";
 
-// What a node says of itself in the registry, and its JSON form.
 
 const MAX_LIST = 1_024;
 const shortText = z.string().min(1).max(256);
@@ -23,22 +22,22 @@ const nodeSchema = z.object({
   draining: z.boolean(),
 });
 
-/** A node as the others find it. */
+/** The record that a node publishes for discovery. */
 export interface NodeRecord {
   readonly id: string;
-  /** host:port at which its gRPC server is reached. */
+  /** host:port of the node's gRPC server. */
   readonly address: string;
-  /** Tasks that it runs at a time. */
+  /** Maximum number of concurrent tasks. */
   readonly concurrency: number;
   readonly labels: readonly string[];
   /** Task types that it handles. */
   readonly types: readonly string[];
   readonly version: string;
-  /** Mesh of its Raft state; undefined while it has none. */
+  /** The mesh that its Raft state belongs to. Undefined if it has no state yet. */
   readonly meshId: string | undefined;
-  /** Tells its log from those that stood for its name before; undefined stands for 0. */
+  /** Distinguishes this node's log from earlier logs with the same node ID. Undefined means 0. */
   readonly incarnation?: number | undefined;
-  /** host:port at which its metrics are read; undefined where they are not. */
+  /** host:port of the metrics endpoint. Undefined if the node serves no metrics. */
   readonly metrics?: string | undefined;
   readonly host: string;
   readonly pid: number;
@@ -46,7 +45,7 @@ export interface NodeRecord {
   readonly draining: boolean;
 }
 
-/** JSON text of a record. The same record always gives the same text: a change is seen by bytes. */
+/** Encodes a record as JSON. The encoding is deterministic, so changes can be detected by comparing bytes. */
 export function encodeNodeRecord(record: NodeRecord): string {
   return JSON.stringify({
     id: record.id,
@@ -66,15 +65,15 @@ export function encodeNodeRecord(record: NodeRecord): string {
 }
 
 /**
- * Reads a record; undefined where the text is none. Fields that it does not know are left aside, so
- * that nodes of two versions can meet.
+ * Decodes a record, or returns undefined if it is invalid. Ignores unknown fields for compatibility between
+ * versions.
  */
 export function decodeNodeRecord(text: string): NodeRecord | undefined {
   const parsed = parseRecord(nodeSchema, text);
   return parsed && { ...parsed, meshId: parsed.meshId };
 }
 
-// The record of a mesh's formation: its identity and who was in it first.
+// The formation record holds a mesh's identity and initial members.
 
 const formationSchema = z.object({
   meshId: z.string().min(1).max(256),
@@ -93,43 +92,41 @@ export interface FormationMember {
 
 export interface Formation {
   readonly meshId: string;
-  /** The initial membership; where the record was rewritten, members to ask for admission. */
+  /** The initial membership. In a rewritten record, the members to ask for admission. */
   readonly members: readonly FormationMember[];
   /**
-   * How many of the initial members vote, as the node that formed the mesh is configured: every
-   * founder must come to the same membership. Undefined in a record that makes no founders.
+   * Number of initial voters, taken from the bootstrapping node's configuration so that all founders derive the
+   * same membership. Undefined in a rewritten record.
    */
   readonly voters?: number | undefined;
   /**
-   * True where a living node wrote the record again after the registry had been wiped. Such a
-   * record makes no founders: its mesh exists, whoever has no Raft state can only join it.
+   * Whether a live node rewrote the record after the registry was wiped. The mesh already exists, so a node
+   * without Raft state can only join it.
    */
   readonly rewritten: boolean;
-  /** Meshes that this one has taken the place of after a disaster. */
+  /** Meshes that this one replaced in disaster recovery. */
   readonly supersedes?: readonly string[] | undefined;
 }
 
-/** JSON text of the record. */
 export function encodeFormation(formation: Formation): string {
   return JSON.stringify(formation);
 }
 
-/** Reads a record; undefined where the text is none. */
+/** Decodes a formation record, or returns undefined if it is invalid. */
 export function decodeFormation(text: string): Formation | undefined {
   const parsed = parseRecord(formationSchema, text);
   if (parsed === undefined) return undefined;
   return { ...parsed, rewritten: parsed.rewritten ?? false };
 }
 
-// What the scripts say on the registry's channel: that a record changed, that a node left in good
-// order, that a mesh was formed.
+// The scripts publish a notification when a record changes, a node leaves gracefully or a mesh is bootstrapped.
 
 export type Notification =
   | { readonly kind: "changed"; readonly id: string }
   | { readonly kind: "left"; readonly id: string }
   | { readonly kind: "formed"; readonly meshId: string };
 
-/** Reads a message; undefined where it is none of ours. */
+/** Decodes a notification, or returns undefined if it is not recognized. */
 export function decodeNotification(message: string): Notification | undefined {
   const space = message.indexOf(" ");
   const rest = message.slice(space + 1);
@@ -145,9 +142,8 @@ export function decodeNotification(message: string): Notification | undefined {
   }
 }
 
-// Reads the JSON text of a record of the registry, which anybody may have written.
 
-/** Undefined where the text is no such record. */
+/** Parses an untrusted JSON record. Returns undefined if it is invalid. */
 function parseRecord<T>(schema: z.ZodType<T>, text: string): T | undefined {
   try {
     return schema.safeParse(JSON.parse(text)).data;

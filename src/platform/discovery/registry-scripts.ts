@@ -1,4 +1,4 @@
-// The registry's atomic steps in Redis: each script with its keys, arguments and typed reply.
+// Wraps the registry's atomic Redis scripts with their keys, arguments and typed replies.
 import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
 import { z } from "zod";
@@ -36,19 +36,19 @@ export interface HeartbeatArguments {
   readonly record: string;
   readonly ttlMs: number;
   readonly meshId: string | undefined;
-  /** Formation record to write where there is none; only with a meshId. */
+  /** Formation record to write if none exists. Requires a meshId. */
   readonly formation: string | undefined;
-  /** Ids of meshes whose formation record gives way to this one's. */
+  /** IDs of meshes whose formation record this one may overwrite. */
   readonly supersedes: readonly string[];
-  /** Of the node's log, see NodeRecord. */
+  /** Incarnation of the node's log. See NodeRecord. */
   readonly incarnation: number;
 }
 
 export interface HeartbeatReply {
   readonly kind: "registered" | "mismatch" | "replaced";
-  /** The formation record that is there; the record of the node that has this one's place. */
+  /** The existing formation record, or the record of the node that replaced this one. */
   readonly found: string | undefined;
-  /** The record that this one was put in the place of, where it was another one. */
+  /** The record that was overwritten, if it was different. */
   readonly before: string | undefined;
 }
 
@@ -71,7 +71,7 @@ export type FormReply =
   | { readonly kind: "settling"; readonly leftMs: number }
   | { readonly kind: "living"; readonly nodeId: string };
 
-/** Each method is one round trip; it rejects while Redis does not answer. */
+/** Each method makes one round trip and rejects if Redis is unavailable. */
 export class RegistryScripts {
   readonly #redis: Redis;
   readonly #keys: RegistryKeys;
@@ -94,7 +94,10 @@ export class RegistryScripts {
     return { kind, found: present(found), before: present(before) };
   }
 
-  /** Extends the life of a node's record, whosever it is; what was and is there, as texts. */
+  /**
+   * Extends the TTL of a node's record, whichever process wrote it. Returns the stored node and formation
+   * records.
+   */
   async prolong(
     id: string,
     ttlMs: number,
@@ -109,7 +112,10 @@ export class RegistryScripts {
     await this.#run(unregisterSource, keys, id, record, this.#keys.channel);
   }
 
-  /** Takes, extends or, with a life of 0, gives back the turn to start as a node; who has it then. */
+  /**
+   * Acquires or extends the startup lock for a node ID, or releases it if `ttlMs` is 0. Returns the resulting
+   * holder.
+   */
   async turn(id: string, starter: string, ttlMs: number): Promise<string> {
     const key = this.#keys.turn(id);
     return parse(turnReply, await this.#run(turnSource, [key], starter, ttlMs));

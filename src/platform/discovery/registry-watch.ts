@@ -1,5 +1,5 @@
-// The registry as one process knows it: told of changes by Redis's pub/sub, refreshed slowly
-// besides, kept as it was while Redis is away.
+// Caches the registry in one process. The cache is updated through pub/sub and slow polling, and is retained
+// while Redis is unavailable.
 import type { RedisConnection } from "../redis/connection.js";
 import type { BasicLogger } from "../telemetry/logger.js";
 import {
@@ -18,17 +18,17 @@ export interface RegistryChange {
   readonly added: readonly NodeRecord[];
   readonly updated: readonly NodeRecord[];
   readonly removed: readonly NodeRecord[];
-  /** The formation record as it stands now. */
+  /** The current formation record. */
   readonly formation: Formation | undefined;
 }
 
 export type RegistryListener = (change: RegistryChange) => void;
 
-/** What readers of the registry need. */
+/** Read-only view of the registry. */
 export interface RegistryView {
-  /** Whether the last try to read Redis succeeded. */
+  /** Whether the last read from Redis succeeded. */
   readonly redisReachable: boolean;
-  /** Why it did not; undefined where it did. */
+  /** Why the last read failed. Undefined if it succeeded. */
   readonly redisError: string | undefined;
   readonly formation: Formation | undefined;
   /** Sorted by id. */
@@ -40,14 +40,14 @@ export interface RegistryView {
 
 export interface RegistryWatchOptions {
   readonly redis: RedisConnection;
-  /** A connection for the subscription alone. */
+  /** A dedicated connection for the subscription. */
   readonly subscriber: RedisConnection;
   readonly scripts: RegistryScripts;
   readonly keys: RegistryKeys;
   readonly refreshMs: number;
   /**
-   * A record that is missing without a good-bye is kept for this long: after Redis was away or was
-   * wiped the living nodes need a heartbeat to be there again.
+   * How long to keep a record that disappears without a `left` notification. After a Redis outage or wipe, live
+   * nodes need one heartbeat to re-register.
    */
   readonly missingGraceMs: number;
   readonly logger: BasicLogger;
@@ -58,11 +58,11 @@ export class RegistryWatch implements RegistryView {
   #known = new Map<string, NodeRecord>();
   #knownFormation: Formation | undefined;
   #failure: string | undefined = "not read yet";
-  /** Since when a known record has been missing, by this process's monotonic clock. */
+  /** When each known record was first found missing, on this process's monotonic clock. */
   readonly #missingSince = new Map<string, number>();
-  /** Ids whose nodes said good-bye since the last refresh. */
+  /** IDs of nodes that left gracefully since the last refresh. */
   readonly #departed = new Set<string>();
-  /** Texts that were skipped, so that each is logged once. */
+  /** Invalid records, remembered so that each is logged once. */
   #skipped = new Map<string, string>();
   readonly #listeners = new Set<RegistryListener>();
   readonly #refreshes = new SingleFlight(() => this.#readOnce());
@@ -102,7 +102,7 @@ export class RegistryWatch implements RegistryView {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Begins to watch; resolves after the first try to read, whether Redis answered or not. */
+  /** Starts watching. Resolves after the first read attempt, even if it fails. */
   async start(): Promise<void> {
     const { redis, subscriber, refreshMs } = this.#options;
     this.#unwatch.push(
@@ -128,7 +128,7 @@ export class RegistryWatch implements RegistryView {
     this.#listeners.clear();
   }
 
-  /** Reads the registry now; true where Redis answered. Never rejects. */
+  /** Reads the registry immediately and returns whether Redis responded. Never rejects. */
   async refresh(): Promise<boolean> {
     await this.#refreshes.run();
     return this.redisReachable;
@@ -189,7 +189,7 @@ export class RegistryWatch implements RegistryView {
     }
   }
 
-  /** Records to give up; those that are missing for a moment only are put back into `found`. */
+  /** Returns the records to remove. Missing records still within the grace period are put back into `found`. */
   #settleMissing(found: Map<string, NodeRecord>): NodeRecord[] {
     const now = performance.now();
     const { missingGraceMs } = this.#options;
@@ -211,8 +211,8 @@ export class RegistryWatch implements RegistryView {
   }
 
   /**
-   * A formation record that is gone is not forgotten: the mesh exists all the same. True where it
-   * is another one now.
+   * Returns whether the formation record changed. If it is missing, the cached one is kept because the mesh
+   * still exists.
    */
   #takeFormation(text: string | undefined): boolean {
     const formation = text === undefined ? undefined : decodeFormation(text);

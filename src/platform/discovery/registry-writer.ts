@@ -1,5 +1,5 @@
-// Keeps one node's record, and its mesh's formation record, in the registry for as long as the node
-// lives: whatever Redis does in between, both are there again soon after it is back.
+// Keeps a node's record and its mesh's formation record in the registry while the node runs. Both are restored
+// soon after Redis recovers from an outage or data loss.
 import { errorReplyOf } from "../redis/error-reply.js";
 import type { RedisConnection } from "../redis/connection.js";
 import type { BasicLogger } from "../telemetry/logger.js";
@@ -16,19 +16,19 @@ import type { HeartbeatReply, RegistryScripts } from "./registry-scripts.js";
 import { SingleFlight } from "./single-flight.js";
 
 /**
- * Heartbeats of which one writes all that belongs to a node, whatever is there; the others look whether its
- * record and the formation stand as they were.
+ * One in this many heartbeats does a full write. The others renew the TTL and check that the node and formation
+ * records are unchanged.
  */
 const BEATS_PER_WRITE = 5;
 
 /** The mesh that a node's Raft state belongs to. */
 export interface OwnMesh {
   readonly meshId: string;
-  /** Of the node's log, see NodeRecord. */
+  /** Incarnation of the node's log. See NodeRecord. */
   readonly incarnation?: number | undefined;
-  /** Members to write into a formation record that is missing. */
+  /** Members to write if the formation record is missing. */
   readonly members: readonly FormationMember[];
-  /** Meshes that it has taken the place of after a disaster: their formation record gives way to its own. */
+  /** Meshes that this one replaced in disaster recovery. Their formation record may be overwritten. */
   readonly supersedes?: readonly string[];
 }
 
@@ -37,7 +37,7 @@ export type RecordChange = Partial<Omit<NodeRecord, "id" | "meshId" | "incarnati
 export interface RegistryWriterOptions {
   readonly redis: RedisConnection;
   readonly scripts: RegistryScripts;
-  /** Without meshId: that comes with `mesh` or with `adopt`. */
+  /** Omits meshId, which comes from `mesh` or `adopt`. */
   readonly record: Omit<NodeRecord, "meshId">;
   /** Mesh of the Raft state that the node started with, if it had one. */
   readonly mesh: OwnMesh | undefined;
@@ -56,13 +56,13 @@ export class RegistryWriter {
   #onRival: (rival: NodeRecord) => void = () => undefined;
   #unwatch: () => void = () => undefined;
   #refused: string | undefined;
-  /** With which this node was last registered. */
+  /** The mesh ID in the last successful registration. */
   #knownMesh: string | undefined;
-  /** What the registry had after the last write that it took. */
+  /** The registry's content after the last accepted write. */
   #written: { readonly record: string; readonly formation: string | undefined } | undefined;
   #looks = 0;
   #timer: NodeJS.Timeout | undefined;
-  /** Why this process is kept out of the registry. */
+  /** Why registration was rejected. */
   #refusal: MeshMismatch | NodeReplaced | undefined;
   #stopped = false;
 
@@ -73,21 +73,21 @@ export class RegistryWriter {
     this.#current = { ...options.record, meshId, incarnation };
   }
 
-  /** What is, or will be when Redis is there, in the registry. */
+  /** The current record, which may not have been written to Redis yet. */
   get record(): NodeRecord {
     return this.#current;
   }
 
-  /** What a Redis that answers said to the last heartbeat in place of taking it, as when it is full. */
+  /** The error that Redis replied to the last heartbeat, for example because it is full. */
   get refusal(): string | undefined {
     return this.#refused;
   }
 
   /**
-   * Registers, and again every heartbeat. Resolves after the first try, also where Redis did not
-   * answer: the node goes on without it.
-   * @throws MeshMismatch where the registry holds another mesh than the node's Raft state
-   * @throws NodeReplaced where another node has joined under this one's name since
+   * Registers the node and starts heartbeats. Resolves after the first attempt even if Redis is unavailable,
+   * because the node can run without it.
+   * @throws MeshMismatch if the registry holds a different mesh from the node's Raft state
+   * @throws NodeReplaced if another node has since joined with this ID
    */
   async start(): Promise<void> {
     this.#unwatch = this.#options.redis.onChange(({ connected }) => {
@@ -97,16 +97,16 @@ export class RegistryWriter {
     await this.#write();
   }
 
-  /** Changes the record; the others hear of it at once. */
+  /** Updates the record and notifies other nodes immediately. */
   async update(change: RecordChange): Promise<void> {
     this.#current = { ...this.#current, ...change };
     await this.#write();
   }
 
   /**
-   * The node has Raft state from now on. Resolves after the first try; true where Redis has it, which
-   * then tells this node from one that never had any.
-   * @throws MeshMismatch where the registry holds another mesh
+   * Records that the node now has Raft state, which distinguishes it from a node that never had any. Resolves
+   * after the first attempt, with true if Redis stored it.
+   * @throws MeshMismatch if the registry holds a different mesh
    */
   async adopt(mesh: OwnMesh): Promise<boolean> {
     this.setMesh(mesh);
@@ -115,33 +115,33 @@ export class RegistryWriter {
   }
 
   /**
-   * Calls the listener once another mesh has taken the place of this node's: whatever it acknowledged from
-   * then on would be lost.
+   * Calls the listener when another mesh replaces this node's. Any write that the node acknowledged after that
+   * would be lost.
    */
   onSuperseded(listener: (error: MeshMismatch) => void): void {
     this.#onSuperseded = listener;
     if (isSuperseded(this.#refusal)) listener(this.#refusal);
   }
 
-  /** Calls the listener with each record of another process that this node's was put in the place of. */
+  /** Calls the listener whenever this node overwrites another process's record. */
   onRival(listener: (rival: NodeRecord) => void): void {
     this.#onRival = listener;
   }
 
-  /** Members for a formation record that has to be written again; call it when they change. */
+  /** Sets the members used to rewrite a missing formation record. Call it when they change. */
   setMesh(mesh: OwnMesh): void {
     this.#mesh = mesh;
     const { meshId, incarnation } = mesh;
     this.#current = { ...this.#current, meshId, incarnation };
   }
 
-  /** Takes the record away, if Redis is there, and stops. Never rejects. */
+  /** Stops heartbeats and removes the record if Redis is available. Never rejects. */
   async stop(): Promise<void> {
     if (this.#stopped) return;
     this.#stopped = true;
     clearInterval(this.#timer);
     this.#unwatch();
-    // A heartbeat under way would put the record back.
+    // A heartbeat in flight would restore the record.
     await this.#beats.run();
     try {
       await this.#options.scripts.unregister(this.#current.id, encodeNodeRecord(this.#current));
@@ -194,7 +194,7 @@ export class RegistryWriter {
     }
   }
 
-  /** Keeps the record alive; false where there may be something to write. */
+  /** Renews the record. Returns false if a full write may be needed. */
   async #stands(record: string): Promise<boolean> {
     const written = this.#written;
     if (written?.record !== record || ++this.#looks >= BEATS_PER_WRITE) return false;

@@ -1,5 +1,5 @@
-// A process's way into the registry of one mesh: its connections, the watch, and on a node the
-// writer and the formation. What a composition root holds.
+// Entry point to a mesh's registry, held by the composition root. It owns the connections and the watch, and
+// gives nodes the writer and bootstrap.
 import { setTimeout as sleep } from "node:timers/promises";
 import { RedisConnection, type RedisConnectionOptions } from "../redis/connection.js";
 import { keyPrefix } from "../redis/endpoint.js";
@@ -13,19 +13,19 @@ import { RegistryScripts } from "./registry-scripts.js";
 import { RegistryWatch } from "./registry-watch.js";
 import { type OwnMesh, RegistryWriter } from "./registry-writer.js";
 
-/** As the configuration has it by default. */
+/** Matches the configuration's default. */
 const DEFAULT_MESH = "taskmesh";
 const TTL_MS = 5_000;
 const HEARTBEAT_MS = 1_000;
 const REFRESH_MS = 2_500;
-/** A heartbeat and the longest pause between two tries to connect. */
+/** One heartbeat plus the maximum reconnect delay. */
 const SETTLE_MS = 1_600;
 
 export interface RegistryOptions {
   readonly mesh: string;
   readonly redis: Omit<RedisConnectionOptions, "name" | "logger">;
   readonly logger: BasicLogger;
-  /** Life of a record without a heartbeat. Default 5,000. */
+  /** TTL of a record without a heartbeat. Default 5,000. */
   readonly ttlMs?: number;
   /** Default 1,000. */
   readonly heartbeatMs?: number;
@@ -57,7 +57,7 @@ export class Registry {
   readonly #scripts: RegistryScripts;
   #activeWorkers: ActiveWorkers | undefined;
 
-  /** Connects in the background; nothing here waits for Redis. */
+  /** Connects in the background without waiting for Redis. */
   constructor(options: RegistryOptions) {
     this.#options = options;
     const { logger } = options;
@@ -78,15 +78,15 @@ export class Registry {
     });
   }
 
-  /** Starts the watch; resolves after the first try to read. */
+  /** Starts the watch. Resolves after the first read attempt. */
   async start(): Promise<void> {
     await this.#connected();
     await this.watch.start();
   }
 
   /**
-   * A writer for this process's node; start it to register.
-   * @param mesh of the node's Raft state, where it has one
+   * Creates a writer for this process's node. Start it to register.
+   * @param mesh the mesh of the node's Raft state, if any
    */
   writer(record: Omit<NodeRecord, "meshId">, mesh: OwnMesh | undefined): RegistryWriter {
     const { mesh: name, ttlMs = TTL_MS } = this.#options;
@@ -109,7 +109,7 @@ export class Registry {
   }
 
   /**
-   * See startTurn. What the watch tells is then newer than whoever had the turn before.
+   * See startTurn. Refreshes the watch, so that it reflects the previous lock holder's writes.
    * @param needsRedis whether the node has no log yet
    */
   async startTurn(
@@ -139,7 +139,7 @@ export class Registry {
     );
   }
 
-  /** Stops the watch and closes the connections; stop the writer first. */
+  /** Stops the watch and closes the connections. Stop the writer first. */
   close(): void {
     this.#activeWorkers?.stop();
     this.watch.stop();
@@ -151,7 +151,7 @@ export class Registry {
     return new RedisConnection({ ...this.#options.redis, keyPrefix: prefix, name, logger });
   }
 
-  /** Resolves once connected, or with the first failure to: no caller waits longer for Redis. */
+  /** Resolves on connection or on the first failure, so that callers do not block on Redis. */
   async #connected(): Promise<void> {
     if (this.#redis.state.connected) return;
     await new Promise<void>((resolve) => {
@@ -163,28 +163,28 @@ export class Registry {
   }
 }
 
-// One start at a time under a node's name. Two processes that start as one node at the same moment would each
-// find that nobody answers as it yet, and both would take part.
+// A startup lock per node ID. Without it, two processes starting concurrently with one ID would each find the
+// ID unused, and both would join.
 
 const RETRY_MS = 250;
-/** Of its life a turn is extended this often. */
+/** Number of renewals per TTL. */
 const RENEWALS = 5;
 
 export interface StartTurnOptions {
   readonly scripts: Pick<RegistryScripts, "turn">;
   readonly nodeId: string;
-  /** Tells this process from others that start elsewhere, and is the same when it is started again. */
+  /** Identifies this process among others that are starting. Stable across restarts. */
   readonly starter: string;
   readonly ttlMs: number;
-  /** A node without a log can do nothing before Redis answers; one that has a log starts without it. */
+  /** A node without a log must wait for Redis. A node with a log can start without it. */
   readonly needsRedis: boolean;
   readonly logger: BasicLogger;
 }
 
 /**
- * Resolves once no other process starts under this name, with what gives the turn back: to be called when
- * this process answers as the node, or has ended.
- * @throws NameTaken where the other one goes on starting, as one does that waits for others to found a mesh
+ * Acquires the startup lock and returns its release function. Call that once this process is serving as the
+ * node or has stopped.
+ * @throws NameTaken if another process keeps renewing the lock, for example while it waits to bootstrap a mesh
  */
 export async function startTurn(
   options: StartTurnOptions,
@@ -199,7 +199,7 @@ export async function startTurn(
     if (holder === starter || (holder === undefined && !needsRedis)) break;
     if (holder !== first?.holder) first = undefined;
     if (holder !== undefined) first ??= { holder, atMs: performance.now() };
-    // What nobody extends has ended by then.
+    // An unrenewed lock would have expired by now.
     if (first !== undefined && performance.now() - first.atMs > ttlMs + RETRY_MS) {
       throw new NameTaken(nodeId, first.holder);
     }

@@ -1,16 +1,16 @@
-// Runs an action one at a time; whoever asks while it runs gets the run after it, one for all.
+// Serializes runs of an action. Callers that arrive during a run share the next one.
 
 export class SingleFlight {
   readonly #action: () => Promise<void>;
   #running: Promise<void> | undefined;
   #next: Promise<void> | undefined;
 
-  /** @param action must not reject for reasons that nobody waits for */
+  /** @param action must handle its own errors if callers do not await the run */
   constructor(action: () => Promise<void>) {
     this.#action = action;
   }
 
-  /** A run that started after this call. */
+  /** Returns a run that starts no earlier than this call. */
   run(): Promise<void> {
     if (this.#running === undefined) return this.#begin();
     this.#next ??= this.#running.then(

@@ -1,5 +1,5 @@
-// The thread of lifeline.ts: kills its process, which may be too busy to end by itself, some time after
-// the other end of the pipe was closed.
+// The watcher thread of lifeline.ts. Kills its process a grace period after the other end of the pipe closes,
+// because the main thread may be too busy to exit.
 import { Socket } from "node:net";
 import { workerData } from "node:worker_threads";
 

@@ -1,5 +1,5 @@
-// Whether the user of a connection may call all that taskmesh calls: a script that is kept from a command
-// in its middle leaves its work half done.
+// Checks that the Redis user may run every command that taskmesh uses. A script that is denied a command midway
+// leaves partial writes.
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
@@ -8,10 +8,9 @@ import { errorCode, isErrorReply } from "./error-reply.js";
 const source = readFileSync(new URL("./scripts/access.lua", import.meta.url), "utf8");
 const digest = createHash("sha1").update(source).digest("hex");
 
-/** Commands that are named; the others are counted. */
+/** Maximum number of commands named in the message. The rest are counted. */
 const MAX_NAMED = 5;
 
-/** What somebody has to do about it. */
 export const ACCESS_REMEDY = "grant that user all commands on the mesh's keys and channels";
 
 /** How Dragonfly and Alibaba Cloud's proxy reject a key that a script did not receive in KEYS. */
@@ -31,11 +30,11 @@ export function describeDenial(denial: Denial | undefined): string | undefined {
 }
 
 /**
- * Tries every command, and scripts both by source and by digest.
+ * Tries every command, and runs scripts both by source and by digest.
  *
- * @param prefix of the keys that the mesh uses
+ * @param prefix the mesh's key prefix
  * @returns undefined if everything is allowed
- * @throws what the connection throws, and error replies of other reasons, such as BUSY
+ * @throws connection errors and unrelated error replies, such as BUSY
  */
 export async function deniedAccess(redis: Redis, prefix: string): Promise<Denial | undefined> {
   try {
@@ -50,7 +49,7 @@ export async function deniedAccess(redis: Redis, prefix: string): Promise<Denial
   }
 }
 
-/** Whether the user may listen to a channel; the connection then does, and is good for nothing else. */
+/** Checks that the user may subscribe to a channel. Leaves the connection in subscriber mode. */
 export async function deniedChannel(redis: Redis, channel: string): Promise<Denial | undefined> {
   try {
     await redis.subscribe(channel);
@@ -60,7 +59,7 @@ export async function deniedChannel(redis: Redis, channel: string): Promise<Deni
   }
 }
 
-/** A command may be taken from the user, or from the server altogether. */
+/** A command may be denied to the user or disabled on the server. */
 function denialOf(error: unknown): Denial {
   if (isErrorReply(error)) {
     const reason = error.message;
@@ -72,7 +71,7 @@ function denialOf(error: unknown): Denial {
   throw error;
 }
 
-/** @param denied command, why, command, why, … */
+/** @param denied alternating command names and reasons */
 function inWords(denied: readonly string[]): string {
   const commands = denied.filter((_, at) => at % 2 === 0);
   const more = commands.length > MAX_NAMED ? ` and ${commands.length - MAX_NAMED} more` : "";

@@ -1,4 +1,4 @@
-// Makes the client of an endpoint: the one place that knows how ioredis is told of it.
+// Creates the ioredis client for an endpoint. Only this module maps endpoints to ioredis options.
 import { Redis, type RedisOptions } from "ioredis";
 import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
@@ -14,9 +14,9 @@ for (const _ in Object.create(String.prototype)) break;
 export type ClientOptions = Omit<RedisOptions, "replyMapping">;
 
 /**
- * A connection is in the database of the endpoint, or it is none.
+ * Creates a client that drops its connection if it cannot select the endpoint's database.
  *
- * @param timeoutMs for a connection, and for each answer, of a sentinel too
+ * @param timeoutMs timeout for connecting and for each reply, including those of sentinels
  */
 export function createClient(
   endpoint: RedisEndpoint,
@@ -36,7 +36,8 @@ export function createClient(
     "url" in endpoint
       ? clientOfUrl(endpoint.url, bounded)
       : new Redis({ ...groupOptions(endpoint, timeoutMs), ...bounded });
-  // It goes on in database 0, where another mesh may be. The error comes before it counts as connected.
+  // ioredis would continue in database 0, which may hold another mesh. The error is emitted before the client
+  // is ready.
   redis.on("error", (error: Error) => {
     if (selectFailureOf(error) !== undefined) redis.disconnect(true);
   });
@@ -109,7 +110,7 @@ function groupOptions(group: SentinelGroup, timeoutMs: number): ClientOptions {
     name,
     db: database,
     sentinelCommandTimeout: timeoutMs,
-    // A primary that was cut off goes on to answer: its clients leave it when the sentinels say so.
+    // A partitioned primary keeps responding, so leave it when the sentinels announce a failover.
     failoverDetector: true,
     sentinelReconnectStrategy: () => timeoutMs,
     ...(tls === undefined
@@ -120,7 +121,7 @@ function groupOptions(group: SentinelGroup, timeoutMs: number): ClientOptions {
   };
 }
 
-/** The client copies them for each connection: so it has what the files hold by then. */
+/** ioredis copies these options for each connection, so the getters reload the files. */
 function tlsOptions({ ca, certificate, key }: RedisTlsFiles): ConnectionOptions {
   const content = (file: string | undefined): object =>
     file === undefined ? {} : { enumerable: true, get: () => readFileSync(file) };

@@ -1,6 +1,5 @@
-// The one way in which a process connects to Redis: a command fails fast while Redis is away, the
-// connection comes back by itself for as long as it takes, and its state, with the reason, can be
-// watched.
+// A process's managed connection to Redis. Commands fail fast while Redis is unavailable, and the connection
+// retries indefinitely. Its state and failure reason are observable.
 import type { AbstractConnector, Redis } from "ioredis";
 import type { BasicLogger } from "../telemetry/logger.js";
 import { addressOf, type ClientOptions, createClient } from "./client.js";
@@ -8,52 +7,52 @@ import { isClusterDown, movedTo, ShardRouter } from "./cluster.js";
 import type { RedisEndpoint } from "./endpoint.js";
 import { selectFailureOf } from "./error-reply.js";
 
-/** First and longest wait between attempts to connect; the longest bounds how late a node is back. */
+/** Initial and maximum reconnect delay. The maximum limits how long a node takes to reconnect. */
 const RECONNECT_MIN_MS = 50;
 const RECONNECT_MAX_MS = 500;
-/** Past this exponent the wait is the longest anyhow. */
+/** Higher exponents would only exceed the maximum delay. */
 const RECONNECT_MAX_DOUBLINGS = 4;
-/** A server that loads its data is asked this often whether it has done so. */
+/** Poll interval while the server is loading its data. */
 const LOADING_RETRY_MS = 500;
 const PROBE_EVERY_MS = 5_000;
 
-/** A replica's answer to a write; older servers put that of a script behind words of their own. */
+/** A replica's reply to a write. Older servers add a prefix if it comes from a script. */
 const READ_ONLY = /^READONLY|-READONLY/;
 
-/** The client's own word for a connection that it is about to close. */
+/** The ioredis error for a connection that it is about to close. */
 const NOT_WRITABLE = /^Stream isn't writeable/;
 
 export interface RedisConnectionOptions {
   readonly endpoint: RedisEndpoint;
   /** Prefix of the keys that will be used. It selects the shard of a Redis Cluster. */
   readonly keyPrefix?: string;
-  /** After this long without an answer a command fails and the connection is made anew. */
+  /** After this long without a reply, the command fails and the client reconnects. */
   readonly commandTimeoutMs: number;
-  /** A connection on which nothing arrives is asked this often whether it lives. Default 5,000. */
+  /** Interval between pings on an idle connection. Default 5,000. */
   readonly probeEveryMs?: number;
   /** Shown by CLIENT LIST. */
   readonly name: string;
-  /** Makes the sockets; by default ioredis does. */
+  /** Creates the sockets. Defaults to the ioredis connector. */
   readonly connector?: (new (target: unknown) => AbstractConnector) | undefined;
-  /** Told when the connection breaks, and why it is not there, and when it is back. */
+  /** Logs disconnections, their reasons and reconnections. */
   readonly logger?: BasicLogger | undefined;
   /**
-   * Asked each time that it has connected: why the server cannot be used, or undefined. The connection
-   * then counts as broken, and is made anew until there is no reason left.
+   * Runs after each connect. Returns why the server is unusable, or undefined. The client keeps reconnecting
+   * until the check passes.
    */
   readonly check?: ((client: Redis) => Promise<string | undefined>) | undefined;
 }
 
 export interface RedisConnectionState {
   readonly connected: boolean;
-  /** Why it is not connected, as far as is known; undefined while all is well. */
+  /** Why the connection is down, if known. Undefined while it is healthy. */
   readonly error: string | undefined;
 }
 
 /**
- * One connection. Nothing is queued while it is down: commands are refused at once, and those under
- * way when it breaks fail, as they may or may not have been done. Subscriptions are not renewed:
- * who subscribes does so again, and reads what it missed.
+ * A single connection with no offline queue. Commands are rejected immediately while it is down. Commands in
+ * flight when it breaks fail, and may or may not have run. Subscribers must resubscribe and read what they
+ * missed.
  */
 export class RedisConnection {
   readonly #options: RedisConnectionOptions;
@@ -62,10 +61,10 @@ export class RedisConnection {
   #current: RedisConnectionState = { connected: false, error: undefined };
   readonly #listeners = new Set<(state: RedisConnectionState) => void>();
   readonly #probe: NodeJS.Timeout;
-  /** Received by the time of the last look. */
+  /** Bytes received as of the last probe. */
   #bytesRead = 0;
   #retry: NodeJS.Timeout | undefined;
-  /** Connections so far. */
+  /** Number of connections made so far. */
   #connections = 0;
   #closed = false;
 
@@ -79,7 +78,7 @@ export class RedisConnection {
     this.client.on("connect", () => this.#asksWhetherItLoads());
     this.client.on("ready", () => void this.#check());
     this.client.on("close", () => this.#become({ connected: false, error: this.#current.error }));
-    // Without a listener an error of the socket would end the process.
+    // Without a listener, a socket error would crash the process.
     this.client.on("error", (error: Error) => this.#noteError(error));
     this.client.on("end", () => this.#tryAgain());
     this.#probe = setInterval(
@@ -97,7 +96,7 @@ export class RedisConnection {
     return this.#router?.isCluster ?? false;
   }
 
-  /** Calls `listener` on each change; returns how to stop that. */
+  /** Calls `listener` on each change. Returns a function that unsubscribes. */
   onChange(listener: (state: RedisConnectionState) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
@@ -116,7 +115,7 @@ export class RedisConnection {
     });
   }
 
-  /** Ends the connection for good; commands under way fail. */
+  /** Closes the connection permanently. Commands in flight fail. */
   close(): void {
     clearInterval(this.#probe);
     clearTimeout(this.#retry);
@@ -134,16 +133,16 @@ export class RedisConnection {
       this.#router?.isRedirecting !== true;
     let reason = await this.#router?.locate().catch(() => undefined);
     if (!isCurrent()) return;
-    // What says nothing of the server's use is for those to meet who use it.
+    // An error in the check does not show that the server is unusable. Later commands will surface it.
     reason ??= await check?.(this.client).catch(() => undefined);
     if (!isCurrent()) return;
     this.#become({ connected: reason === undefined, error: reason });
-    // Made anew by #tryAgain.
+    // #tryAgain reconnects.
     if (reason !== undefined) this.client.disconnect();
   }
 
   #noteError(error: Error): void {
-    // What follows from a connection that is being dropped hides why it is.
+    // This error is a side effect of the disconnection and would hide its cause.
     if (NOT_WRITABLE.test(error.message)) return;
     this.#become({ connected: this.#current.connected, error: textOf(error) });
   }
@@ -167,8 +166,8 @@ export class RedisConnection {
   }
 
   /**
-   * A server that hangs, or a machine that is gone, keeps its sockets open: who only listens would
-   * wait for good. The question meets the socket's timeout where it is not answered.
+   * Pings an idle connection. A hung server or dead machine leaves sockets open, so a subscriber would
+   * otherwise wait forever. An unanswered ping triggers the socket timeout.
    */
   #isAlive(): void {
     if (this.client.status !== "ready") return;
@@ -186,8 +185,8 @@ export class RedisConnection {
   }
 
   /**
-   * The client gives up for good where its connector fails, as when a failover is told while it asks
-   * the sentinels who the primary is.
+   * ioredis stops reconnecting if its connector fails, for example when a failover is announced while it is
+   * asking the sentinels for the primary.
    */
   #tryAgain(): void {
     if (this.#closed) return;
@@ -197,7 +196,7 @@ export class RedisConnection {
     }, RECONNECT_MAX_MS);
   }
 
-  /** The client waits for that by itself, and says nothing of it. */
+  /** Reports a loading server, because ioredis waits for it silently. */
   #asksWhetherItLoads(): void {
     this.client.info("persistence").then(
       (text) => {
@@ -212,8 +211,8 @@ export class RedisConnection {
     return {
       ...(connector === undefined ? {} : { Connector: connector }),
       connectionName: name,
-      // A server that hangs keeps its sockets open: without this every command would time out one by
-      // one, and all of them would stay queued in the client.
+      // A hung server keeps its sockets open. Without this, commands would time out one by one and all stay
+      // queued in the client.
       socketTimeout: commandTimeoutMs,
       maxLoadingRetryTime: LOADING_RETRY_MS,
       enableOfflineQueue: false,
@@ -226,7 +225,7 @@ export class RedisConnection {
           RECONNECT_MIN_MS * 2 ** Math.min(attempt - 1, RECONNECT_MAX_DOUBLINGS),
         ),
       sentinelRetryStrategy: () => RECONNECT_MAX_MS,
-      // After a failover the old primary answers READONLY: a new connection finds the new one.
+      // After a failover, the old primary replies READONLY. Reconnecting finds the new one.
       reconnectOnError: (error: Error) => {
         const target = movedTo(this.client, error);
         if (target !== undefined) this.#router?.redirect(target);
@@ -240,7 +239,7 @@ export class RedisConnection {
   }
 }
 
-/** The first of the connections that is not well, as one state. */
+/** Returns the state of the first unhealthy connection, or a healthy state if there is none. */
 export function combinedState(connections: readonly RedisConnection[]): RedisConnectionState {
   const states = connections.map(({ state }) => state);
   return (

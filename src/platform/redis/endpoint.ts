@@ -1,17 +1,17 @@
-// Where Redis is: one server by its URL, or the primary of a group that sentinels watch.
+// Describes a Redis endpoint: a single server by URL, or the primary of a Sentinel group.
 import { type HostPort, joinHostPort, parseHostPort } from "../../contract/input/host-port.js";
 import { maskPassword } from "../config/explain.js";
 import type { Config } from "../config/schema.js";
 
 export interface Credentials {
-  /** They do not override those of a URL. */
+  /** Credentials in the URL take precedence. */
   readonly username?: string | undefined;
   readonly password?: string | undefined;
-  /** Where TLS is used: what to show, and whom to trust. */
+  /** Client certificate and trusted CAs, if TLS is used. */
   readonly tls?: RedisTlsFiles | undefined;
 }
 
-/** PEM files; they are read again for each connection. */
+/** PEM files, reloaded for each connection. */
 export interface RedisTlsFiles {
   /** Default: the CAs that Node.js knows. */
   readonly ca?: string | undefined;
@@ -19,26 +19,26 @@ export interface RedisTlsFiles {
   readonly key?: string | undefined;
 }
 
-/** A server that is named itself. */
+/** A server addressed directly. */
 export interface RedisAddress extends Credentials {
-  /** `redis://` or `rediss://`, with user, password and database where needed. */
+  /** A `redis://` or `rediss://` URL, with optional user, password and database. */
   readonly url: string;
 }
 
-/** The primary of a group, whichever server that is at a time. */
+/** The current primary of a Sentinel group. */
 export interface SentinelGroup extends Credentials {
   readonly sentinels: readonly HostPort[];
   /** Name of the group. */
   readonly name: string;
   readonly database: number;
-  /** Of the sentinels themselves. */
+  /** Credentials for the sentinels. */
   readonly sentinelUsername?: string | undefined;
   readonly sentinelPassword?: string | undefined;
 }
 
 export type RedisEndpoint = RedisAddress | SentinelGroup;
 
-/** Undefined where the configuration names no Redis. */
+/** Undefined if no Redis is configured. */
 export function endpointOf({ redis }: Pick<Config, "redis">): RedisEndpoint | undefined {
   const { url, sentinels, username, password, ca, certificate, key } = redis;
   const files = { ca, certificate, key };
@@ -54,14 +54,14 @@ export function endpointOf({ redis }: Pick<Config, "redis">): RedisEndpoint | un
   };
 }
 
-/** Where it is, for people: no password is in it. */
+/** Formats the endpoint for display, without its password. */
 export function placeOf(endpoint: RedisEndpoint): string {
   if ("url" in endpoint) return maskPassword(endpoint.url);
   const sentinels = endpoint.sentinels.map(({ host, port }) => joinHostPort(host, port));
   return `${endpoint.name} (sentinels ${sentinels.join(", ")})`;
 }
 
-/** As the subject of a sentence. */
+/** Formats the endpoint as the subject of a sentence. */
 export function describeEndpoint(endpoint: RedisEndpoint): string {
   return `Redis ${"url" in endpoint ? "at" : "of the group"} ${placeOf(endpoint)}`;
 }
@@ -73,9 +73,8 @@ function hostPort(sentinel: string | HostPort): HostPort {
   return parsed;
 }
 
-// What the names of a mesh's keys in Redis have in common: the one place for it.
 
-/** What every key and channel of a mesh starts with. The hash tag puts all into one slot of a Redis Cluster. */
+/** The prefix of every key and channel of a mesh. The hash tag puts them all in one Redis Cluster slot. */
 export function keyPrefix(mesh: string): string {
   return `{tm:${mesh}}:`;
 }

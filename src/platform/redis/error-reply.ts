@@ -1,16 +1,16 @@
-// Tells what a server answered from what became of a connection.
+// Distinguishes server error replies from connection errors.
 
-/** True for an error that the server itself answered, false for one of the connection. */
+/** True for an error reply from the server, false for a connection error. */
 export function isErrorReply(error: unknown): error is Error {
   return error instanceof Error && error.name === "ReplyError";
 }
 
-/** Text of an error that the server itself answered; undefined for any other. */
+/** The text of an error reply. Undefined for any other error. */
 export function errorReplyOf(error: unknown): string | undefined {
   return isErrorReply(error) ? error.message : undefined;
 }
 
-/** Why the database that was asked for cannot be had; undefined for any other error. */
+/** Describes a failed SELECT. Undefined for any other error. */
 export function selectFailureOf(error: unknown): string | undefined {
   if (!isErrorReply(error) || !("command" in error)) return undefined;
   const { name, args } = error.command as { readonly name?: string; readonly args?: unknown[] };
@@ -18,13 +18,15 @@ export function selectFailureOf(error: unknown): string | undefined {
   return `database ${String(args?.[0])} cannot be selected: ${error.message}`;
 }
 
-/** Of a command that a script called: "ERR user_script:7: OOM command not allowed …". */
+/** Matches the error of a command called by a script: "ERR user_script:7: OOM command not allowed …". */
 const IN_SCRIPT = /^ERR .*?\buser_script:\d+: -?([A-Z]+) /;
 
-/** A command that a script may not call, as Redis 7.0 and 7.2 say it; others say NOPERM. */
+/** How Redis 7.0 and 7.2 report a denied command in a script. Other versions reply NOPERM. */
 const DENIED_IN_SCRIPT = /ACL failure in script|The user executing the script can't/;
 
-/** Code of an error reply: its first word; of an error within a script that of what failed there. */
+/**
+ * The code of an error reply, which is its first word. For a script error, the code of the command that failed.
+ */
 export function errorCode(error: Error): string {
   if (DENIED_IN_SCRIPT.test(error.message)) return "NOPERM";
   const inScript = IN_SCRIPT.exec(error.message)?.[1];

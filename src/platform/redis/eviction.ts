@@ -1,4 +1,4 @@
-// Reads from INFO what Redis does when it reaches maxmemory.
+// Parses INFO to determine what Redis does when it reaches maxmemory.
 
 /** Above this share of maxmemory, a burst of writes can trigger evictions at any moment. */
 const NEARLY_FULL = 0.8;

@@ -1,5 +1,4 @@
-// Looks at a Redis before it is relied on: whether it is there, whether it can be used at all, and
-// whether it would throw away what it is given.
+// Preflight check of a Redis server: whether it is reachable and usable, and whether it could evict data.
 import type { Redis } from "ioredis";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import { ACCESS_REMEDY, deniedAccess, deniedChannel } from "./access.js";
@@ -11,9 +10,9 @@ import { evictionWarning } from "./eviction.js";
 
 export type RedisFinding =
   | { readonly kind: "usable"; readonly warning: string | undefined }
-  /** Waiting may cure it. */
+  /** May be temporary. */
   | { readonly kind: "away"; readonly reason: string }
-  /** Somebody has to mend something, in Redis or in the configuration. */
+  /** Requires a fix in Redis or in the configuration. */
   | { readonly kind: "unusable"; readonly reason: string; readonly remedy: string };
 
 const PASSWORD_REMEDY =
@@ -24,11 +23,11 @@ const DATABASE_REMEDY =
   "as redis.database (see `databases` in redis.conf; Redis Cluster has only database " +
   "0)";
 
-/** The oldest that has all that the scripts call: XTRIM MINID, for the logs of tasks, came with it. */
+/** The oldest version with every command that the scripts use. It added XTRIM MINID, which task logs need. */
 const OLDEST_VERSION = { major: 6, minor: 2 } as const;
 const VERSION_REMEDY = `taskmesh needs Redis ${OLDEST_VERSION.major}.${OLDEST_VERSION.minor} or newer, or Valkey`;
 
-/** Codes of error replies that come again however often it is tried. */
+/** Error codes that retrying cannot fix. */
 const LASTING: ReadonlyMap<string, string> = new Map([
   ["WRONGPASS", PASSWORD_REMEDY],
   ["NOAUTH", PASSWORD_REMEDY],
@@ -36,10 +35,10 @@ const LASTING: ReadonlyMap<string, string> = new Map([
 ]);
 
 /**
- * Never rejects; takes `timeoutMs` for each step at most.
+ * Never rejects. Each step takes at most `timeoutMs`.
  *
- * @param prefix of the keys of the mesh that is to use it: its user must be allowed all that a mesh does;
- *   undefined where nothing is to be written
+ * @param prefix the mesh's key prefix, used to check the user's permissions, or undefined if nothing will be
+ *   written
  */
 export async function inspectRedis(
   endpoint: RedisEndpoint,
@@ -53,7 +52,7 @@ export async function inspectRedis(
     sentinelRetryStrategy: () => null,
     enableReadyCheck: false,
   });
-  // The client tells of a failed connection by events, in more words than by what it throws.
+  // ioredis reports connection failures in more detail through events than through the thrown error.
   let told: Error | undefined;
   redis.on("sentinelError", (error: Error) => (told = error));
   redis.on("error", (error: Error) => (told ??= error));
@@ -73,8 +72,8 @@ export async function inspectRedis(
 }
 
 /**
- * What is amiss with the Redis of a connection that is used already: it may be another one than was
- * looked at in the beginning. Undefined where INFO is not allowed.
+ * Returns a warning about the server behind an open connection, which may differ from the one inspected at
+ * startup. Undefined if INFO is not allowed.
  */
 export async function warningOf(redis: Redis): Promise<string | undefined> {
   try {
@@ -101,7 +100,7 @@ function findingOf(info: string): RedisFinding {
   return { kind: "usable", warning: evictionWarning(info) };
 }
 
-/** Name of a version that is too old. Valkey tells the version of Redis that it stands for. */
+/** Returns the version name if it is too old. Valkey reports the Redis version that it is compatible with. */
 function oldVersion(info: string): string | undefined {
   const [, version = "", major, minor] = /^redis_version:((\d+)\.(\d+)\S*)/m.exec(info) ?? [];
   if (version === "") return undefined;

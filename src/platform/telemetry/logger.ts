@@ -1,4 +1,4 @@
-// The logger of a process: pretty for a person at a terminal, JSON lines for everything else.
+// Creates a process's logger: pretty output on a terminal, JSON lines otherwise.
 import { isatty } from "node:tty";
 import { format } from "node:util";
 import { setLogger } from "@grpc/grpc-js";
@@ -15,21 +15,18 @@ const STDOUT = 1;
 
 export interface LoggerOptions {
   readonly log: Config["log"];
-  /** Fields of every line, named by `logField`. */
+  /** Fields added to every line. See `logField`. */
   readonly fields?: Readonly<Partial<Record<LogField, string | number>>>;
   /** Default: standard output. */
   readonly stream?: DestinationStream;
 }
 
-/** Whether lines go out pretty: "auto" means a terminal. */
+/** Whether to pretty-print. "auto" does so on a terminal. */
 export function isPretty(format: Config["log"]["format"]): boolean {
   return format === "pretty" || (format === "auto" && isatty(STDOUT));
 }
 
-/**
- * A logger on standard output. It writes synchronously: the last lines of a process that dies are
- * those that are needed most.
- */
+/** Creates a logger on standard output. Writes are synchronous so that a crash does not lose the last lines. */
 export function createLogger(options: LoggerOptions): Logger {
   const { level, format } = options.log;
   const settings = {
@@ -52,17 +49,15 @@ export function createLogger(options: LoggerOptions): Logger {
 
 /** Sends gRPC's own errors through `logger`. By default it prints one per failed attempt, unlimited. */
 export function captureGrpcLog(logger: Logger): void {
-  // Someone who debugs gRPC wants its raw output.
+  // Keep the raw output if gRPC debugging is enabled.
   if (process.env["GRPC_VERBOSITY"] || process.env["GRPC_NODE_VERBOSITY"]) return;
   setLogger({ error: (...parts: unknown[]) => logger.warn(`gRPC: ${format(...parts)}`) });
 }
 
-// Names of the fields of log lines: the one place for them, so that every process writes the same
-// thing under the same name and a log search can rely on it.
 
-/** Field names of log lines. */
+/** Log field names, shared by all processes so that log searches can rely on them. */
 export const logField = {
-  /** Part of the house that speaks: "up", "node", "gateway", "raft", "redis". */
+  /** The component that logs: "up", "node", "gateway", "raft" or "redis". */
   component: "component",
   mesh: "mesh",
   nodeId: "nodeId",
@@ -80,7 +75,7 @@ export const logField = {
   fence: "fence",
   attempt: "attempt",
   durationMs: "durationMs",
-  /** As OpenTelemetry names them in logs that are no OTLP. */
+  /** OpenTelemetry's field names for non-OTLP logs. */
   traceId: "trace_id",
   spanId: "span_id",
   requestId: "requestId",

@@ -1,5 +1,4 @@
-// The small HTTP server of a process that has no other: GET /metrics, and nothing else. Under TLS it answers
-// whoever has a certificate of the mesh.
+// Serves GET /metrics for a process that has no other HTTP server. With TLS, clients need a mesh certificate.
 import {
   createServer,
   type IncomingMessage,
@@ -13,42 +12,42 @@ import type { SecureContextOptions } from "node:tls";
 import { once } from "node:events";
 import { Metrics } from "./metrics.js";
 
-/** Prometheus keeps one, and people look now and then. */
+/** Enough for Prometheus and occasional manual requests. */
 const MAX_CONNECTIONS = 32;
-/** Within which a request comes, and an answer is taken. */
+/** Timeout for receiving a request and for sending a response. */
 const WAIT_LIMIT_MS = 10_000;
 
 export interface MetricsServerOptions {
   readonly host: string;
   /** 0: any free port. */
   readonly port: number;
-  /** In Prometheus' text format. */
+  /** Returns the metrics in the Prometheus text format. */
   readonly text: () => Promise<string>;
-  /** It could not be had; the scrape is answered 500. */
+  /** Called if collection fails. The scrape gets a 500 response. */
   readonly onError: (error: unknown) => void;
   /** Default: no TLS. */
   readonly certificates?: MetricsCertificates | undefined;
 }
 
 export interface MetricsCertificates {
-  /** CA, certificate and key as they are now. */
+  /** Returns the current CA, certificate and key. */
   readonly context: () => SecureContextOptions;
   readonly onChange: (listener: () => void) => void;
-  /** Why whoever is at the other end may not read them; undefined where he may. */
+  /** Returns why the client may not read metrics, or undefined if it may. */
   readonly refusal: (socket: Socket) => string | undefined;
 }
 
 export interface MetricsServer {
   readonly port: number;
-  /** Cuts off who is being answered. */
+  /** Also closes connections with requests in flight. */
   close(): Promise<void>;
 }
 
-/** Listens; rejects with the system's error where it cannot. */
+/** Starts listening. Rejects with the system error on failure. */
 export async function serveMetrics(options: MetricsServerOptions): Promise<MetricsServer> {
   const { host, port, text, onError, certificates } = options;
   let underWay: Promise<string> | undefined;
-  // However many ask at the same time, it is put together once.
+  // Concurrent scrapes share one collection.
   const shared = (): Promise<string> =>
     (underWay ??= text().finally(() => {
       underWay = undefined;

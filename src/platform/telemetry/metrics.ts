@@ -1,5 +1,5 @@
-// The metrics of one part of the house, in Prometheus' text format. Most are read when somebody asks for
-// them, and cost nothing until then. docs/operations/monitoring.md tells of each; a test holds the page against this.
+// A component's metrics in the Prometheus text format. Most are read at scrape time and cost nothing until
+// then. A test checks that docs/operations/monitoring.md lists each one.
 import {
   Histogram,
   type HistogramConfiguration,
@@ -10,12 +10,13 @@ import {
   collectDefaultMetrics,
 } from "prom-client";
 
-// A histogram whose counts are kept elsewhere: prom-client's own can only be given one value at a time.
+// BucketedHistogram exports counts that are kept elsewhere, because prom-client's histogram accepts only single
+// observations.
 
 /** One series of a histogram. */
 export interface BucketedSeries<Label extends string> {
   readonly labels: Readonly<Record<Label, string>>;
-  /** How many were at most as large as a bucket's upper bound. */
+  /** Number of observations less than or equal to `bound`. */
   readonly upTo: (bound: number) => number;
   readonly count: number;
   readonly sum: number;
@@ -41,7 +42,7 @@ class BucketedHistogram<Label extends string> extends Histogram<Label> {
     this.#read = read;
   }
 
-  /** What the registry asks for when it writes the text. */
+  /** Called by the registry when it renders the text. */
   getForPromString(): Promise<object> {
     const { name, help } = this.#configuration;
     const values = [...this.#read()].flatMap((series) => this.#values(series));
@@ -62,14 +63,14 @@ class BucketedHistogram<Label extends string> extends Histogram<Label> {
   }
 }
 
-/** One series of a metric: its labels, and its value now. */
+/** The labels and current value of one series. */
 export type Sample<Label extends string> = readonly [
   labels: Readonly<Record<Label, string>>,
   value: number,
 ];
 
 export interface MetricDescription<Label extends string = never> {
-  /** `taskmesh_…`, in base units: seconds, bytes; `_total` for what only grows. */
+  /** `taskmesh_…`, in base units (seconds, bytes). Counters end in `_total`. */
   readonly name: string;
   readonly help: string;
   readonly labels?: readonly Label[];
@@ -78,7 +79,7 @@ export interface MetricDescription<Label extends string = never> {
 export class Metrics {
   readonly #registry = new Registry();
 
-  /** What is exported now, for the content type `Metrics.contentType`. */
+  /** Renders the current values with the content type `Metrics.contentType`. */
   text(): Promise<string> {
     return this.#registry.metrics();
   }
@@ -87,12 +88,12 @@ export class Metrics {
     return Registry.PROMETHEUS_CONTENT_TYPE;
   }
 
-  /** Takes over a metric that was made elsewhere. */
+  /** Registers a metric created elsewhere. */
   add(metric: Metric): void {
     this.#registry.registerMetric(metric);
   }
 
-  /** A value that goes up and down; no series while `read` gives undefined. */
+  /** Registers a gauge. It has no series while `read` returns undefined. */
   gauge(description: MetricDescription, read: () => number | undefined): void {
     const gauge: Gauge = new Gauge({
       ...{ name: description.name, help: description.help, registers: [this.#registry] },
@@ -104,7 +105,7 @@ export class Metrics {
     });
   }
 
-  /** As `gauge`, with a series for each sample. */
+  /** Like `gauge`, with one series per sample. */
   gauges<Label extends string>(
     description: MetricDescription<Label>,
     read: () => Iterable<Sample<Label>>,
@@ -118,7 +119,7 @@ export class Metrics {
     });
   }
 
-  /** A count that is kept elsewhere and only grows. */
+  /** Registers a counter whose value is kept elsewhere. */
   total(description: MetricDescription, read: () => number): void {
     const counter: Counter = new Counter({
       ...{ name: description.name, help: description.help, registers: [this.#registry] },
@@ -129,7 +130,7 @@ export class Metrics {
     });
   }
 
-  /** As `total`, with a series for each sample. */
+  /** Like `total`, with one series per sample. */
   totals<Label extends string>(
     description: MetricDescription<Label>,
     read: () => Iterable<Sample<Label>>,
@@ -143,7 +144,7 @@ export class Metrics {
     });
   }
 
-  /** A count that is made here, call by call. */
+  /** Creates a counter that the caller increments. */
   counter<Label extends string>(description: MetricDescription<Label>): Counter<Label> {
     return new Counter(this.#configuration(description));
   }
@@ -156,7 +157,7 @@ export class Metrics {
     return new Histogram({ ...this.#configuration(description), buckets: [...buckets] });
   }
 
-  /** A histogram that is counted elsewhere. */
+  /** Registers a histogram whose counts are kept elsewhere. */
   bucketed<Label extends string>(
     description: MetricDescription<Label>,
     buckets: readonly number[],
@@ -171,17 +172,17 @@ export class Metrics {
   }
 }
 
-/** `count` bounds, each twice the one before. */
+/** Returns `count` bucket bounds, each twice the previous one. */
 export function doubling(first: number, count: number): readonly number[] {
-  // Rounded, as 0.0001 × 2^n else has a tail of digits in every label.
+  // Rounded to keep floating-point noise out of the labels.
   return Array.from({ length: count }, (_, at) => Number((first * 2 ** at).toPrecision(12)));
 }
 
-// What Node.js tells of its process: CPU, memory, garbage collection, event-loop lag.
+// Node.js process metrics: CPU, memory, garbage collection and event loop lag.
 
-/** How often the lag of the event loop is sampled; each time costs a turn of it. */
+/** Sampling interval for event loop lag. Each sample costs one loop iteration. */
 const LAG_SAMPLE_MS = 50;
-/** Gauges under the names of counters, which Prometheus' linter refuses; each has a twin by type. */
+/** Gauges named like counters, which the Prometheus linter rejects. Each has a per-type equivalent. */
 const MISNAMED = [
   "nodejs_active_handles_total",
   "nodejs_active_requests_total",
@@ -190,12 +191,12 @@ const MISNAMED = [
 
 let registry: Registry | undefined;
 
-/** In Prometheus' text format. They are of the whole process, and made once for all that it runs. */
+/** Renders the process-wide metrics in the Prometheus text format. All components of the process share them. */
 export function processMetricsText(): Promise<string> {
   return processRegistry().metrics();
 }
 
-/** Begins to watch the event loop and the garbage collector, unless that is under way. */
+/** Starts monitoring the event loop and garbage collector. Idempotent. */
 export function watchProcess(): void {
   processRegistry();
 }
@@ -208,9 +209,9 @@ function processRegistry(): Registry {
   return registry;
 }
 
-// How long the certificate of a process is valid still, for nodes and gateways alike.
+// Remaining certificate lifetime, for both nodes and gateways.
 
-/** @param endsAtMs milliseconds since the epoch; undefined where there is no TLS */
+/** @param endsAtMs returns the expiry in milliseconds since the epoch, or undefined without TLS */
 export function addCertificateMetric(metrics: Metrics, endsAtMs: () => number | undefined): void {
   metrics.gauge(
     {

@@ -1,34 +1,34 @@
-// Puts the user's handlers into the trace of their task, wherever they run: spans that they start nest below
-// the attempt's, and calls that they make through instrumented clients carry it on.
+// Runs user handlers in their task's trace. Spans that a handler starts nest under the attempt's span, and
+// instrumented clients propagate the trace.
 import { context, type Span, SpanStatusCode, trace } from "@opentelemetry/api";
 import { spanAttribute, type TracingSubject } from "./tracing.js";
 import { attemptContext, formatTraceparent } from "./trace-context.js";
 import { registerSdk } from "./sdk.js";
 import { contextOf } from "./propagation.js";
 
-/** What is to be known of an attempt. */
+/** The fields of an attempt that tracing needs. */
 export interface TracedAttempt {
   readonly taskId: string;
   readonly fence: number;
   readonly type: string;
   readonly attempt: number;
-  /** Of its task; empty where that is not traced. */
+  /** The task's traceparent. Empty if the task is not traced. */
   readonly traceparent: string;
   readonly tracestate?: string | undefined;
 }
 
 export interface HandlerSpans {
-  /** Runs a handler within the span of its own, if its task is traced; what it returns or throws comes out. */
+  /** Runs a handler in its own span if its task is traced. Passes its result or error through. */
   readonly around: (attempt: TracedAttempt, run: () => unknown) => unknown;
-  /** Sends what has not been sent, now. */
+  /** Starts exporting pending spans immediately. */
   readonly flush: () => void;
-  /** The same for the last time, for up to a second. */
+  /** Exports pending spans and shuts down, waiting up to a second. */
   readonly close: () => Promise<void>;
 }
 
 /**
- * For the thread or process that runs the user's code. To be called once that code is loaded: an SDK that it
- * has set up itself is left alone, and used.
+ * Sets up tracing in the thread or process that runs user code. Call it after that code has loaded, so that an
+ * SDK it registered is reused.
  */
 export async function openHandlerSpans(subject: TracingSubject): Promise<HandlerSpans> {
   const sending = await registerSdk(subject);
@@ -57,7 +57,7 @@ async function ended(span: Span, run: () => unknown): Promise<unknown> {
   try {
     return await run();
   } catch (error) {
-    // What was thrown stands in the span of the attempt, in bounds.
+    // The attempt's span records the error, with a size limit.
     span.setStatus({ code: SpanStatusCode.ERROR });
     throw error;
   } finally {

@@ -1,11 +1,11 @@
-// Whether this process traces, as OpenTelemetry's own variables say. Where it does not, nothing of
-// OpenTelemetry is loaded.
+// Enables tracing based on the standard OpenTelemetry variables. If tracing is off, OpenTelemetry is not
+// loaded.
 import type { Logger } from "../telemetry/logger.js";
 import type { Tracing, TracingSubject } from "./tracing.js";
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** On where an exporter or an address to export to is named, and nothing says otherwise. */
+/** Tracing is on if an OTLP exporter or endpoint is configured and no variable disables it. */
 export function isTracingOn(env: Environment): boolean {
   if (env["OTEL_SDK_DISABLED"]?.trim().toLowerCase() === "true") return false;
   const exporter = env["OTEL_TRACES_EXPORTER"]?.trim() ?? "";
@@ -14,7 +14,7 @@ export function isTracingOn(env: Environment): boolean {
   return endpoint !== undefined && endpoint !== "";
 }
 
-/** Undefined where this process does not trace. */
+/** Undefined if tracing is off. */
 export async function openTracing(
   subject: TracingSubject,
   logger: Pick<Logger, "warn">,

@@ -1,5 +1,5 @@
-// OpenTelemetry's SDK, set up by its own variables: where spans go, how many are sampled, what they say of
-// their process.
+// Sets up the OpenTelemetry SDK. Its standard variables configure the exporter, sampling and resource
+// attributes.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { diag, DiagLogLevel } from "@opentelemetry/api";
 import {
@@ -23,12 +23,12 @@ import {
 import type { Logger } from "../telemetry/logger.js";
 import type { Tracing, TracingSubject } from "./tracing.js";
 
-/** A collector that does not answer must not hold up the end of a process. */
+/** An unresponsive collector must not delay process exit. */
 const CLOSE_MS = 1_000;
 const COMPLAINT_MS = 60_000;
 const SCOPE = "taskmesh";
 
-/** The SDK of a node's or a gateway's own process. */
+/** Sets up the SDK for a node or gateway process. */
 export async function openSdk(
   subject: TracingSubject,
   logger: Pick<Logger, "warn">,
@@ -44,15 +44,14 @@ export async function openSdk(
 }
 
 /**
- * The SDK where the user's code runs, made known to that code: its spans go the same way, unless it has
- * set up an SDK of its own, which then gets them all.
+ * Registers the SDK globally for user code. If that code has registered its own SDK, all spans go to that one.
  *
- * @returns the functions that send what has not been sent: now; and for the last time, for up to a second
+ * @returns `flush`, which exports pending spans, and `close`, which does so once more, waiting up to a second
  */
 export async function registerSdk(
   subject: TracingSubject,
 ): Promise<{ readonly flush: () => void; readonly close: () => Promise<void> }> {
-  // Whether a task is traced was decided when it was submitted.
+  // The sampling decision was made when the task was submitted.
   const sampler = new ParentBasedSampler({ root: new AlwaysOffSampler() });
   const provider = await createProvider(subject, { sampler });
   provider.register();
@@ -71,7 +70,7 @@ async function createProvider(
   return new NodeTracerProvider({ ...config, resource, spanProcessors: [processor] });
 }
 
-/** The exporter reads its address, headers, certificates and bounds in the environment by itself. */
+/** The exporter reads its endpoint, headers, certificates and limits from the environment. */
 async function createExporter(env: NodeJS.ProcessEnv): Promise<SpanExporter> {
   const protocol = env["OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"] || env["OTEL_EXPORTER_OTLP_PROTOCOL"];
   switch (protocol) {
@@ -90,7 +89,7 @@ async function createExporter(env: NodeJS.ProcessEnv): Promise<SpanExporter> {
   }
 }
 
-/** What OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES say wins. */
+/** OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence. */
 function resourceOf({ mesh, instance }: TracingSubject): Resource {
   const own = resourceFromAttributes({
     "service.name": SCOPE,
@@ -102,7 +101,7 @@ function resourceOf({ mesh, instance }: TracingSubject): Resource {
     .merge(detectResources({ detectors: [envDetector] }));
 }
 
-/** Random ids, but for the spans of attempts. */
+/** Generates random IDs, except for attempt spans. */
 class ChosenIds implements IdGenerator {
   readonly #random = new RandomIdGenerator();
   #chosen: string | undefined;
@@ -122,7 +121,10 @@ class ChosenIds implements IdGenerator {
   }
 }
 
-/** Timers and connections of the export belong to no attempt, whoever's span it was that began them. */
+/**
+ * Runs exports outside the current async context, so that their timers and connections are not attributed to an
+ * attempt.
+ */
 class DetachedProcessor extends BatchSpanProcessor {
   readonly #outside = AsyncLocalStorage.snapshot();
 
@@ -131,7 +133,10 @@ class DetachedProcessor extends BatchSpanProcessor {
   }
 }
 
-/** Wrong variables, spans that were dropped, a collector that does not answer: the same not twice a minute. */
+/**
+ * Logs SDK problems, such as invalid variables, dropped spans or an unresponsive collector. Each message is
+ * logged at most once a minute.
+ */
 function complainTo(logger: Pick<Logger, "warn">): void {
   const said = new Set<string>();
   const complain = (reason: string): void => {
@@ -148,7 +153,7 @@ function complainTo(logger: Pick<Logger, "warn">): void {
 async function closeWithin(provider: NodeTracerProvider, boundMs: number): Promise<void> {
   let timer: NodeJS.Timeout | undefined;
   const bound = new Promise<void>((resolve) => (timer = setTimeout(resolve, boundMs)));
-  // What could not be sent has been complained about.
+  // Export failures have already been logged.
   await Promise.race([provider.shutdown().catch(() => undefined), bound]);
   clearTimeout(timer);
 }

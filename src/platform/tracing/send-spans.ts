@@ -1,5 +1,5 @@
-// The span of a submission, `send {queue}`: everything that becomes of the task hangs below it. Whether a task
-// is traced is decided here, once; one that is not carries nothing through the log.
+// Creates the `send {queue}` span of a submission, the parent of all later spans of the task. The sampling
+// decision is made here, once. An untraced task carries no trace context through the log.
 import { ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode } from "@opentelemetry/api";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
@@ -7,28 +7,28 @@ import { messagingAttributes, spanAttribute, type Tracing } from "./tracing.js";
 import { formatTraceparent } from "./trace-context.js";
 import { carrierOf, contextOf } from "./propagation.js";
 
-/** What tells that a caller has given up: an AbortSignal, or what costs less. */
+/** Signals that a caller has given up. An AbortSignal or a cheaper equivalent. */
 export interface GivenUp extends Pick<AbortSignal, "aborted" | "reason"> {
-  /** Reports how far the caller's items have come. */
+  /** Reports the delivery stage of the caller's items. */
   reached?(stage: DeliveryStage): void;
 }
 
-/** "connecting": in a call that looks for a node. "returned": the node that it was sent to did nothing. */
+/** "connecting": in a call that is looking for a node. "returned": the node that received it did nothing. */
 export type DeliveryStage = "waiting" | "connecting" | "sent" | "returned";
 
-/** Submits one task; not any more once its caller has given up, unless it is under way. */
+/** Submits one task. If the caller gives up first, the task is not sent unless it is already in flight. */
 export type Submit = (item: SubmitTaskRequest, caller?: GivenUp) => Promise<SubmitTaskResponse>;
 
 type SentTask = Pick<TaskDefinition, "id" | "type" | "queue">;
 
 export interface BegunSend {
-  /** The submission, with the context that its task is to carry. */
+  /** The submission, with the trace context that its task will carry. */
   readonly item: SubmitTaskRequest;
-  /** Undefined where the task is not traced. */
+  /** Undefined if the task is not traced. */
   readonly span: Span | undefined;
 }
 
-/** Begins below the context that the client gave, where it gave one. */
+/** Starts the span under the client's trace context, if it sent one. */
 export function beginSend({ tracer }: Tracing, item: SubmitTaskRequest): BegunSend {
   const parent = contextOf(item, "remote");
   const span = tracer.startSpan("send", { kind: SpanKind.PRODUCER }, parent);
@@ -36,18 +36,18 @@ export function beginSend({ tracer }: Tracing, item: SubmitTaskRequest): BegunSe
     return { item: { ...item, ...carrierOf(span.spanContext()) }, span };
   }
   if (parent === ROOT_CONTEXT) return { item, span: undefined };
-  // The client's trace goes on, unrecorded.
+  // Propagate the client's trace without recording.
   return { item: { ...item, ...carrierOf(span.spanContext()) }, span: undefined };
 }
 
-/** The mesh has answered: the task is kept. */
+/** Ends the span of an accepted submission. */
 export function endSend(span: Span, { task, created }: SubmitTaskResponse): void {
   if (task !== undefined) nameTask(span, task);
   span.setAttribute(spanAttribute.created, created);
   span.end();
 }
 
-/** A schedule submits a task; returns its traceparent, which is empty where it is not traced. */
+/** Records a schedule's submission. Returns the task's traceparent, which is empty if it is not traced. */
 export function sendScheduled({ tracer }: Tracing, task: SentTask): string {
   const span = tracer.startSpan("send", { kind: SpanKind.PRODUCER }, ROOT_CONTEXT);
   if (!span.isRecording()) return "";
@@ -65,13 +65,16 @@ function nameTask(span: Span, { id, type, queue }: SentTask): void {
   });
 }
 
-/** The mesh has refused the task, or did not answer. @param errorType the refusal's code */
+/**
+ * Ends the span of a submission that was rejected or got no response.
+ * @param errorType the error code
+ */
 export function failSend(span: Span, { queue, type }: SubmitTaskRequest, errorType: string): void {
   span.setAttributes({ ...messagingAttributes("send", queue), [spanAttribute.taskType]: type });
   failSpan(span, errorType);
 }
 
-/** Ends a span with an error of a kind that there are few of. */
+/** Ends a span with an error. `errorType` must have low cardinality. */
 export function failSpan(span: Span, errorType: string, message = errorType): void {
   span.setAttribute(spanAttribute.errorType, errorType);
   span.setStatus({ code: SpanStatusCode.ERROR, message });

@@ -1,5 +1,5 @@
-// W3C Trace Context, as requests bring it and tasks carry it through the log, and the id that the span of
-// an attempt has: it follows from what every node knows, so that nothing has to be written down for it.
+// W3C Trace Context, as received in requests and carried by tasks through the log. An attempt's span ID is
+// derived from data that every node has, so it need not be stored.
 import { createHash } from "node:crypto";
 
 const TRACEPARENT = /^00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})$/;
@@ -7,7 +7,7 @@ const LENGTH = 55;
 const SAMPLED = 1;
 const SPAN_ID_LENGTH = 16;
 
-/** What a span is told of its parent; OpenTelemetry's `SpanContext` is one. */
+/** Identifies a parent span. OpenTelemetry's `SpanContext` satisfies it. */
 export interface TraceContext {
   readonly traceId: string;
   readonly spanId: string;
@@ -20,7 +20,7 @@ export interface TraceCarrier {
   readonly tracestate?: string | undefined;
 }
 
-/** Undefined for what is no traceparent of version 00. */
+/** Returns undefined unless the text is a valid version 00 traceparent. */
 export function parseTraceparent(text: string): TraceContext | undefined {
   const [, traceId, spanId, flags] = TRACEPARENT.exec(text) ?? [];
   if (traceId === undefined || spanId === undefined || flags === undefined) return undefined;
@@ -31,7 +31,7 @@ export function formatTraceparent({ traceId, spanId, traceFlags }: TraceContext)
   return `00-${traceId}-${spanId}-${traceFlags.toString(16).padStart(2, "0")}`;
 }
 
-/** Whether spans are recorded in the trace of a task. Asked for every task: the untraced are told at once. */
+/** Whether a task's trace is sampled. Called for every task, so it returns early for untraced ones. */
 export function isSampled(traceparent: string): boolean {
   return (
     traceparent.length === LENGTH &&
@@ -39,7 +39,7 @@ export function isSampled(traceparent: string): boolean {
   );
 }
 
-/** The context in which an attempt runs; `traceparent` is that of its task. */
+/** The context in which an attempt runs, given its task's `traceparent`. */
 export function attemptContext(
   traceparent: string,
   taskId: string,

@@ -1,7 +1,7 @@
-// What the parts of a process trace with.
+// Tracing types and attribute names shared by the components of a process.
 import type { Tracer } from "@opentelemetry/api";
 
-/** Who speaks in the spans of a process. */
+/** Identifies the process that emits the spans. */
 export interface TracingSubject {
   /** Name of the mesh. */
   readonly mesh: string;
@@ -11,18 +11,18 @@ export interface TracingSubject {
 
 export interface Tracing {
   readonly tracer: Tracer;
-  /** The next span that is started gets this id. */
+  /** Sets the ID of the next span to start. */
   readonly chooseId: (spanId: string) => void;
-  /** Sends what has not been sent, for up to a second. Spans that end later are lost. */
+  /** Exports pending spans, waiting up to a second. Spans that end later are lost. */
   readonly close: () => Promise<void>;
 }
 
-// What spans and their attributes are called: the one place for it. The first two groups are OpenTelemetry's
-// semantic conventions for messaging and for RPC; what is of this mesh alone begins with `taskmesh.`.
+// The first two groups of attributes follow OpenTelemetry's semantic conventions for messaging and RPC. Custom
+// attributes start with `taskmesh.`.
 
-/** Names of attributes. */
+/** Span attribute names. */
 export const spanAttribute = {
-  /** As backends have long known it, and as the conventions call it now. */
+  /** The legacy name, which backends know, followed by the current one. */
   messagingSystem: "messaging.system",
   messagingSystemName: "messaging.system.name",
   operationName: "messaging.operation.name",
@@ -34,7 +34,7 @@ export const spanAttribute = {
   rpcStatus: "rpc.status_code",
   errorType: "error.type",
   taskType: "taskmesh.task.type",
-  /** False where the submission found its task there already. */
+  /** False if the task already existed. */
   created: "taskmesh.task.created",
   attempt: "taskmesh.attempt",
   outcome: "taskmesh.attempt.outcome",
@@ -48,9 +48,9 @@ export const spanAttribute = {
 } as const;
 
 /**
- * Attributes of every span that sends a task, or processes one.
+ * Attributes of every span that sends or processes a task.
  *
- * @param queue empty where the mesh was to choose it, and did not come to that
+ * @param queue empty if the mesh was to choose the queue and did not get that far
  */
 export function messagingAttributes(operation: "send" | "process", queue: string) {
   return {

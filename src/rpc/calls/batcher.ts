@@ -1,5 +1,5 @@
-// Combines writes into calls, and keeps them within the credit that the leader grants. A lone write
-// is sent at the end of the event loop iteration; the rest waits here, where it costs the mesh nothing.
+// Batches writes into calls, within the credit that the leader grants. A single write is sent at the end of the
+// event loop iteration. Writes beyond the credit wait here, where they cost the mesh nothing.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
@@ -9,7 +9,7 @@ import { CREDIT_WAIT_MS } from "./fixed-limits.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 
 const KIB = 1_024;
-/** Until the first response. */
+/** Credit assumed until the first response. */
 const INITIAL_CREDIT_BYTES = 256 * KIB;
 /** For a mesh that predates credit. */
 const DEFAULT_CREDIT_BYTES = 4_096 * KIB;
@@ -52,7 +52,7 @@ interface Group<Item, Outcome> {
   readonly caller: GivenUp | undefined;
   readonly addedAtMs: number;
   readonly resolve: (outcomes: readonly (Outcome | Failed)[]) => void;
-  /** Items that have left the queue, and those of them that have an outcome. */
+  /** Number of items that have left the queue, and of those that have an outcome. */
   taken: number;
   settled: number;
   next: Group<Item, Outcome> | undefined;
@@ -81,7 +81,7 @@ export class Batcher<Item, Outcome> {
   #isScheduled = false;
   /** Whether the latest call had to leave items for the next one. */
   #leftMore = false;
-  /** The latest rate limit that has held up a call. */
+  /** The latest rate limit error that delayed a call. */
   #rateLimit: { readonly error: MeshRefusal; readonly atMs: number } | undefined;
   #onRoom: (() => void) | undefined;
 
@@ -160,7 +160,7 @@ export class Batcher<Item, Outcome> {
     this.#onRoom = undefined;
   }
 
-  /** A call takes half of the credit, so that the next one can follow before it is answered. */
+  /** A call takes at most half of the credit, so that the next one can be sent before its response. */
   #take(): Call<Item, Outcome> {
     const { keyOf, maxWaitMs = Infinity } = this.#options;
     const maxBytes = Math.min(this.#maxCallBytes, this.#creditBytes / 2);
@@ -221,7 +221,7 @@ export class Batcher<Item, Outcome> {
       }
       settle(group, to - from);
     }
-    // Callers that were just answered often write again in this iteration.
+    // Callers that just got a response often write again in this iteration.
     if (this.#first !== undefined) this.#schedule();
   }
 
@@ -250,7 +250,7 @@ export class Batcher<Item, Outcome> {
     return [...accepted, ...rest];
   }
 
-  /** Rate limits count calls. The caller did not choose to make several, so these wait their turn. */
+  /** Waits out rate limits. They count calls, and the caller did not choose to split its write into several. */
   async #sendPaced(items: Item[]): Promise<BatchResponse<Outcome>> {
     const untilMs = performance.now() + CREDIT_WAIT_MS;
     for (;;) {
@@ -266,7 +266,7 @@ export class Batcher<Item, Outcome> {
     }
   }
 
-  /** Items that waited through all the retries of a failed call would only fail in turn. */
+  /** Fails the items that waited through all the retries of a failed call, because they would fail too. */
   #failWaiting(cause: unknown, addedByMs: number): void {
     if (!(cause instanceof MeshRefusal) || !isOfTheMoment(cause.problem)) return;
     const error =

@@ -1,8 +1,8 @@
-// What the calls of a client end with where they do not end with an answer.
+// The errors that client calls can fail with.
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
 import type { Task } from "../../contract/task-types/task.js";
 
-/** What can be done about each kind of error, where what the mesh says of it leaves that open. */
+/** The remedy appended to each error code's message. Empty if the mesh's message is sufficient. */
 const REMEDIES = {
   invalid_field: "",
   unknown_type: "start a worker that handles the type, or correct the name",
@@ -97,14 +97,17 @@ export class TaskFailedError extends TaskmeshError {
   }
 }
 
-/** A field that the client itself refuses. @param rule to stand behind its name */
+/**
+ * Creates the error for a field that the client rejects locally.
+ * @param rule text that follows the field name in the message
+ */
 export function invalidField(field: string, rule: string, cause?: unknown): RefusedError {
   return new RefusedError("invalid_field", `${field} ${rule}`, { field, cause });
 }
 
 const isErrorCode = (code: string): code is ErrorCode => Object.hasOwn(REMEDIES, code);
 
-/** What a caller is told of an error: a refusal of the mesh in the client's words, any other as it is. */
+/** Converts a MeshRefusal to a client error. Returns any other error unchanged. */
 export function errorFrom(error: unknown): unknown {
   if (!(error instanceof MeshRefusal)) return error;
   const { code, message, field, httpStatus, retryAfterMs } = error.problem;

@@ -1,5 +1,5 @@
-// Follows how the mesh changes, at the leader where there is one, for as long as somebody listens:
-// one watch for all clients of this gateway.
+// Watches cluster state while there are listeners, preferably at the leader. All clients of a gateway share one
+// watch.
 import { setTimeout as pause } from "node:timers/promises";
 import { type ClientPool, isConnected } from "../transport/client-pool.js";
 import { isAborted } from "../transport/is-aborted.js";
@@ -25,7 +25,10 @@ export class ClusterFollower {
     this.#leaders = leaders;
   }
 
-  /** Tells the listener the state as soon as it is known, and each newer one; returns how to end that. */
+  /**
+   * Calls the listener with the state once it is known, and on each update. Returns a function that
+   * unsubscribes.
+   */
   subscribe(listener: ClusterListener): () => void {
     this.#listeners.add(listener);
     if (this.#latest !== undefined) listener(this.#latest);
@@ -51,7 +54,7 @@ export class ClusterFollower {
     }
   }
 
-  /** What one node tells, until it ends or says that another one leads. */
+  /** Follows one node until its stream ends or it reports a different leader. */
   async #followAt(address: string, signal: AbortSignal): Promise<void> {
     const peer = this.#pool.at(address);
     if (!(await isConnected(peer, Date.now() + CONNECT_MS)) || isAborted(signal)) {

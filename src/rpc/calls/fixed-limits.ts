@@ -1,51 +1,53 @@
-// Bounds of calls to the mesh from outside, in one place.
+// Limits and timeouts for client calls to the mesh.
 
 /** The shortest time that a call may wait to be sent before it is rejected as "overloaded". */
 export const CREDIT_WAIT_MS = 3_000;
-/** Reads that one caller has in flight, and separately its listings and searches. */
+/** Maximum concurrent reads per caller. Listings and searches have a separate limit. */
 export const MAX_READS_IN_FLIGHT = 128;
 export const MAX_SCANS_IN_FLIGHT = 16;
 
-/** Deadline of a submission's first attempt if the mesh has no streams. It doubles with each. */
+/** Timeout of a submission's first attempt if the mesh has no streams. It doubles with each attempt. */
 export const SUBMIT_TRY_MS = 1_500;
-/** Deadline of another call's try. */
+/** Timeout of an attempt of any other call. */
 export const CALL_TRY_MS = 2_000;
-/** Longest deadline of a try that is made again. */
+/** Maximum timeout of a retry. */
 export const MAX_TRY_MS = 10_000;
-/** How much longer than its `wait` a read's try may take. */
+/** How much longer than its `wait` a read attempt may take. */
 export const WAIT_SLACK_MS = 2_000;
-/** A node that is not connected by then is passed over for another. */
+/** Time to connect to a node before trying another. */
 export const CONNECT_MS = 500;
 /**
- * How often a node is asked whether it lives while calls to it are under way: what waits at one that stands
- * still moves on this much, and the time to answer, later.
+ * Ping interval while calls to a node are in flight. Calls at a stalled node fail over after this interval plus
+ * the ping timeout.
  */
 export const NODE_PING_MS = 1_000;
 
 export const BACKOFF_MIN_MS = 25;
 export const BACKOFF_MAX_MS = 100;
 
-/** Wait before a watch whose node went away is begun anew with another. */
+/** Delay before a watch resumes at another node after its node becomes unavailable. */
 export const WATCH_RETRY_MS = 100;
 
-/** How often the leader is looked for although calls succeed: one that handed leadership over goes
- * on answering, at the price of a hop. */
+/**
+ * How often to refresh the leader even if calls succeed. A former leader keeps serving calls, but with an extra
+ * hop.
+ */
 export const LEADER_REFRESH_MS = 2_000;
-/** While a streamed call is unanswered, the leader is looked for this often. */
+/** Leader lookup interval while a streamed call awaits its response. */
 export const SLOW_CALL_MS = 750;
-/** Deadline of one look for the leader. */
+/** Timeout of one leader lookup. */
 export const LEADER_LOOK_MS = 500;
-/** Nodes asked in one look. */
+/** Number of nodes queried in one lookup. */
 export const LEADER_LOOK_PEERS = 5;
-/** How long a node that did not answer is passed over for reads, where another one may. */
+/** How long reads avoid an unresponsive node, if another is available. */
 export const AVOID_MS = 2_000;
-/** Addresses that are remembered. */
+/** Maximum number of remembered addresses. */
 export const MAX_PEERS = 64;
 
 /** How long a health check looks for a leader. */
 export const HEALTH_RETRY_MS = 500;
 export const HEALTH_TRY_MS = 1_000;
-/** Retry-After where the node named no time. */
+/** Retry-After if the node specified none. */
 export const DEFAULT_RETRY_AFTER_MS = 1_000;
-/** Submissions whose log index is remembered, so that a read that follows sees them. */
+/** Number of submissions whose log index is remembered for read-your-writes consistency. */
 export const MAX_RECENT_SUBMISSIONS = 20_000;

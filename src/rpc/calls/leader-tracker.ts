@@ -1,4 +1,4 @@
-// Knows which node leads: asks the nodes when it does not know, when a call failed, and now and then.
+// Tracks the leader. Queries the nodes when the leader is unknown, after a failed call, and periodically.
 import type { GetClusterRequest, GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
 import { isOutOfReach } from "../transport/call-outcome.js";
 import type { ClientPool } from "../transport/client-pool.js";
@@ -20,9 +20,9 @@ export class LeaderTracker {
   readonly #pool: ClientPool;
   readonly #peers: Peers;
   #address: string | undefined;
-  /** Term in which `address` led; an answer of an earlier one is old news. */
+  /** The term in which `address` was leader. Responses from earlier terms are stale. */
   #term = 0;
-  /** The term of the last leader that was named. Unlike `#term`, it survives a doubt. */
+  /** The term of the last reported leader. Unlike `#term`, it is not reset by `doubt`. */
   #lastTerm: number | undefined;
   readonly #listeners = new Set<() => void>();
   #meshId: string | undefined;
@@ -36,19 +36,19 @@ export class LeaderTracker {
     this.#peers = peers;
   }
 
-  /** Looks for the leader now, and again at a steady pace until `stop`. */
+  /** Looks up the leader now, and periodically until `stop`. */
   start(): void {
-    // A client that has nothing else to do may end.
+    // Do not keep an idle client's process alive.
     this.#timer ??= setInterval(() => this.#refresh(), LEADER_REFRESH_MS).unref();
     void this.look();
   }
 
-  /** Looks no more; what is known stays. */
+  /** Stops periodic lookups and keeps the cached state. */
   stop(): void {
     clearInterval(this.#timer);
   }
 
-  /** Id of the mesh that a node named last; undefined before. */
+  /** The mesh ID that a node last reported, if any. */
   get meshId(): string | undefined {
     return this.#meshId;
   }
@@ -63,22 +63,20 @@ export class LeaderTracker {
     return this.#slackMs;
   }
 
-  /** Address of the leader, as far as is known. */
+  /** The leader's address, if known. */
   get leader(): string | undefined {
     return this.#address;
   }
 
-  /** The node at `address` did not answer as a leader does. */
+  /** Forgets the leader if it is at `address`, after a call to it failed. */
   doubt(address: string): void {
     if (this.#address !== address) return;
     this.#address = undefined;
-    // A mesh that was formed anew begins its terms anew.
+    // A re-bootstrapped mesh restarts its terms.
     this.#term = 0;
   }
 
-  /**
-   * Takes in what a node said of the mesh: peers always, the leader unless a later term is known.
-   */
+  /** Updates the peers from a node's response, and the leader unless a later term is known. */
   learn(
     cluster: Pick<GetClusterResponse, "leaderAddress" | "term"> &
       Partial<Pick<GetClusterResponse, "meshId" | "version" | "slackMs">> &
@@ -109,13 +107,13 @@ export class LeaderTracker {
     };
   }
 
-  /** Asks the nodes; resolves with the first that names a leader, or when all have answered. */
+  /** Queries the nodes. Resolves when one reports a leader or all have responded. */
   look(): Promise<void> {
     this.#looking ??= this.#ask().finally(() => (this.#looking = undefined));
     return this.#looking;
   }
 
-  /** While there is a leader, one node's word is enough. A leader that was unreachable is asked first. */
+  /** Queries only one node while a leader is known. Prefers the leader if it was unreachable. */
   #refresh(): void {
     const isLeaderLost = this.#address !== undefined && this.#peers.hasFailed(this.#address);
     const address = isLeaderLost ? this.#address : this.#peers.inTurn()[0];

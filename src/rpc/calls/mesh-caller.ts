@@ -1,4 +1,4 @@
-// Calls the mesh from outside: picks a node, fails over to another, and converts expiry times.
+// Calls the mesh as a client: picks a node, fails over to another, and converts expiry times.
 import type { EventEmitter } from "node:events";
 import type { PeerClients, PeerPool } from "../transport/client-pool.js";
 import {
@@ -26,11 +26,11 @@ import {
   type UnaryName,
 } from "../../contract/operations.js";
 
-/** What a caller allows one call, where that is not the same for all. */
+/** Per-call limits that override the defaults. */
 export interface CallLimits {
-  /** How long new tries are begun, in milliseconds. */
+  /** How long new attempts may start, in milliseconds. */
   readonly retryForMs?: number;
-  /** Gives the call up. */
+  /** Aborts the call. */
   readonly signal?: AbortSignal | undefined;
   /** For a write: called when an attempt is sent, and again if the node certainly did nothing. */
   readonly onDelivery?: ((stage: "sent" | "returned") => void) | undefined;
@@ -44,13 +44,13 @@ export interface MeshOperation<Request, Response> extends CallLimits {
   readonly requestBytes?: number;
   /**
    * Called immediately before each attempt is sent.
-   * @param sentBefore whether an earlier try reached a node
+   * @param sentBefore whether an earlier attempt reached a node
    */
   readonly request: (sentBefore: boolean) => Request;
-  /** Who may answer; default: the leader. */
+  /** Which node may serve the call. Default: the leader. */
   readonly target?: "leader" | "any";
   readonly repeat: RepeatEffect;
-  /** Deadline of the first try; doubled with each further one. Default: `CALL_TRY_MS`. */
+  /** Timeout of the first attempt. It doubles with each retry. Default: `CALL_TRY_MS`. */
   readonly tryMs?: number;
 }
 
@@ -60,7 +60,7 @@ export type CallOverrides<Request, Response> = CallLimits &
 
 interface Progress {
   sentBefore: boolean;
-  /** The last attempt broke off, perhaps because a proxy limits the size of a stream. */
+  /** The last attempt was cut off, perhaps because a proxy limits the size of a stream. */
   wasCut: boolean;
 }
 
@@ -74,7 +74,7 @@ export class MeshCaller {
   readonly #peers: Peers;
   readonly #leaders: LeaderTracker;
   readonly #retryForMs: number;
-  /** How far log time is ahead of this process's clock, where a refusal has told. */
+  /** How far log time is ahead of this process's clock, as learned from a rejection. */
   #logTimeAheadMs = 0;
   #lastResend: Promise<unknown> = Promise.resolve();
 
@@ -82,7 +82,7 @@ export class MeshCaller {
     pool: PeerPool,
     peers: Peers,
     leaders: LeaderTracker,
-    /** How long a call looks for a node that can answer it, where it says nothing else. */
+    /** Default time for a call to find a node that can serve it. */
     retryForMs: number,
   ) {
     this.#pool = pool;
@@ -117,8 +117,8 @@ export class MeshCaller {
   }
 
   /**
-   * Sends what has an expiry; once more where it is refused for that.
-   * @param send is handed what makes log time of a time of this process's clock
+   * Sends a request that has an expiry, and resends it once if the expiry is rejected.
+   * @param send receives a function that converts local time to log time
    */
   async inLogTime<T>(send: (logTimeOf: (ownMs: number) => number) => Promise<T>): Promise<T> {
     const logTimeOf = (ownMs: number): number => ownMs + this.#logTimeAheadMs;
@@ -133,15 +133,15 @@ export class MeshCaller {
   }
 
   /**
-   * @throws MeshRefusal with the node's Problem, or "no_node", "no_leader" or "outcome_unknown"
-   * where the time ran out; the reason of the signal where it is aborted
+   * @throws MeshRefusal with the node's Problem, or with "no_node", "no_leader" or "outcome_unknown" on
+   *   timeout. Throws the signal's reason on abort.
    */
   async call<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
     const { repeat, signal, retryForMs = this.#retryForMs } = operation;
     const progress = { sentBefore: false, wasCut: false };
     const outcome = await retryCall({
       repeat,
-      // The slack lengthens each attempt, and one at a silent node must not use up the time.
+      // Slack lengthens each attempt, and one attempt at an unresponsive node must not use up the retry time.
       retryForMs: () => (retryForMs === 0 ? 0 : retryForMs + this.#leaders.slackMs),
       signal,
       attempt: (attempts) => {

@@ -1,5 +1,5 @@
-// What can be asked of the mesh: submissions that stay one task however often they are sent, reads, changes, and
-// power over the cluster. Made once for everybody, or for each caller whose calls are handed on.
+// The calls that can be made to the mesh: idempotent submissions, reads, changes and cluster administration.
+// There is one shared instance, or one for each caller whose calls are forwarded.
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import type { PeerPool } from "../transport/client-pool.js";
 import { stubOf } from "../transport/unary-client.js";
@@ -47,18 +47,18 @@ import {
   type UnaryName,
 } from "../../contract/operations.js";
 
-/** "short" is for health checks, which tell of a missing leader rather than wait for one. */
+/** "short" is for health checks, which report a missing leader instead of waiting for one. */
 export type Patience = "normal" | "short";
 
-/** What the calls of all callers share. */
+/** State shared by all callers. */
 export interface MeshParts {
   readonly pool: PeerPool;
   readonly peers: Peers;
   readonly leaders: LeaderTracker;
   readonly recent: RecentSubmissions;
-  /** How long a call looks for a node that can answer it. */
+  /** How long a call looks for a node that can serve it. */
   readonly retryForMs: number;
-  /** Where submissions are traced. */
+  /** Set if submissions are traced. */
   readonly spans?: SubmissionTracing | undefined;
 }
 
@@ -74,10 +74,10 @@ export class MeshCalls {
   readonly #caller: MeshCaller;
   readonly #taskWatch: TaskWatch;
   readonly #newId = taskIds();
-  /** The leader lets senders take turns, so large batches cannot hold up small writes. */
+  /** The leader serves senders in turn, so large batches cannot delay small writes. */
   readonly #interactive: Lane;
   readonly #bulk: Lane;
-  /** Lets large batches in one at a time, as the leader accepts the earlier ones. */
+  /** Admits large batches one at a time, as the leader accepts the earlier ones. */
   readonly #bulkTurn = new WeightedSemaphore(1);
   readonly #readSlots = new WeightedSemaphore(MAX_READS_IN_FLIGHT);
   readonly #scanSlots = new WeightedSemaphore(MAX_SCANS_IN_FLIGHT);
@@ -156,15 +156,15 @@ export class MeshCalls {
   }
 
   /**
-   * Submits one task, together with what others submit meanwhile; whatever is sent again is the same task.
-   * @param signal keeps it from being sent where it still waits for a call
-   * @throws MeshRefusal with the item's own refusal, "overloaded", "no_leader" or "outcome_unknown"
+   * Submits one task, batched with concurrent submissions. Resends never create a duplicate.
+   * @param signal withdraws the task if it is still waiting to be sent
+   * @throws MeshRefusal with the item's own error, "overloaded", "no_leader" or "outcome_unknown"
    */
   submit(item: SubmitTaskRequest, signal?: GivenUp): Promise<SubmitTaskResponse> {
     return this.#interactive.submit(this.#named(item), signal);
   }
 
-  /** Submits a few tasks, each with an outcome of its own. */
+  /** Submits a few tasks and returns an outcome for each. */
   submitAll(items: readonly SubmitTaskRequest[]): Promise<readonly SubmitOutcome[]> {
     return this.#interactive.submitAll(items);
   }
@@ -203,8 +203,8 @@ export class MeshCalls {
   }
 
   /**
-   * A task; one that this gateway submitted is shown at least as it was then.
-   * @throws MeshRefusal, and the reason of `signal`
+   * Reads a task. Tasks submitted through this gateway have read-your-writes consistency.
+   * @throws MeshRefusal, or the reason of `signal`
    */
   async get(
     request: GetTaskRequest,
@@ -226,7 +226,7 @@ export class MeshCalls {
         retryForMs: request.waitMs + retryForMs,
         signal,
       });
-    // A read that waits for a result would hold its turn while it costs nothing.
+    // A read that waits for a result costs nothing, so it does not hold a slot.
     const limits = { retryForMs, signal };
     const { task } = await (request.waitMs > 0
       ? read()
@@ -235,19 +235,25 @@ export class MeshCalls {
   }
 
   /**
-   * Changes of tasks from a place on, until `signal` is aborted; goes on at another node where one
-   * goes away.
+   * Streams task changes from a position until `signal` is aborted. Resumes at another node if one becomes
+   * unavailable.
    */
   watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchStep> {
     return this.#taskWatch.follow(request, { signal, retryForMs: this.#parts.retryForMs });
   }
 
-  /** The workers as the leader knows them, and log time. @throws MeshRefusal */
+  /**
+   * Returns the leader's view of the workers, and the log time.
+   * @throws MeshRefusal
+   */
   workers(patience: Patience = "normal"): Promise<ListWorkersResponse> {
     return this.#caller.invoke("listWorkers", {}, this.#boundsOf(patience));
   }
 
-  /** The mesh as its leader sees it. @throws MeshRefusal */
+  /**
+   * Returns the leader's view of the mesh.
+   * @throws MeshRefusal
+   */
   async cluster(patience: Patience = "normal"): Promise<GetClusterResponse> {
     const cluster = await this.#caller.invoke(
       "getCluster",
@@ -258,7 +264,10 @@ export class MeshCalls {
     return cluster;
   }
 
-  /** Learns from any node who belongs to the mesh. @throws MeshRefusal */
+  /**
+   * Fetches the membership from any node.
+   * @throws MeshRefusal
+   */
   async meet(limits: CallLimits = {}): Promise<void> {
     const cluster = await this.#caller.invoke(
       "getCluster",
@@ -268,7 +277,10 @@ export class MeshCalls {
     this.#parts.leaders.learn(cluster);
   }
 
-  /** Hands the leadership over; resolves once another node leads. @throws MeshRefusal */
+  /**
+   * Transfers leadership. Resolves once another node is leader.
+   * @throws MeshRefusal
+   */
   async transfer(to: string, operation: Operation): Promise<TransferLeadershipResponse> {
     const response = await this.#caller.invoke("transferLeadership", { to, operation });
     void this.#parts.leaders.look();

@@ -1,5 +1,4 @@
-// The mesh over gRPC, as one process calls it: its connections, the nodes that it knows, who leads them, and the
-// calls that can be made.
+// A process's gRPC client for the mesh. Combines the connections, known nodes, leader tracking and calls.
 import type { Caller } from "../transport/caller-identity.js";
 import { ClientPool, type ClientPoolOptions } from "../transport/client-pool.js";
 import type { OwnLinks } from "../links/own-links.js";
@@ -13,13 +12,13 @@ import type { SubmissionTracing } from "./submission-batcher.js";
 
 export interface MeshClientOptions {
   readonly directory: NodeDirectory;
-  /** The gateway, as its calls introduce it; undefined of anybody else. */
+  /** The identity that a gateway sends with its calls. Undefined for other clients. */
   readonly caller?: Caller | undefined;
-  /** How long a call looks for a node that can answer it. */
+  /** How long a call looks for a node that can serve it. */
   readonly retryForMs: number;
-  /** What is wrong with the links on purpose, where that is allowed. */
+  /** Injected link faults, if fault injection is enabled. */
   readonly links?: OwnLinks | undefined;
-  /** Where submissions are traced. */
+  /** Set if submissions are traced. */
   readonly spans?: SubmissionTracing | undefined;
   /** Credentials for nodes. A function is not called before the directory names one. Default: no TLS. */
   readonly channel?: ClientPoolOptions["credentials"];
@@ -41,37 +40,37 @@ export class MeshClient extends MeshCalls {
   }
 
   /**
-   * The same mesh for somebody whose calls are handed on: nodes go by what he may do.
-   * @param caller as `callerText` writes it
+   * Returns calls made on behalf of another caller. Nodes authorize them with that caller's permissions.
+   * @param caller as formatted by `callerText`
    */
   callingFor(caller: string): MeshCalls {
     return new MeshCalls({ ...this.#parts, pool: this.#parts.pool.callingFor(caller) });
   }
 
-  /** Address by id of every node that is known. */
+  /** The address of every known node, by ID. */
   nodes(): ReadonlyMap<string, string> {
     return this.#parts.peers.byId();
   }
 
-  /** Id of the node at an address, as far as is known. */
+  /** The ID of the node at an address, if known. */
   nameOf(address: string): string | undefined {
     return this.#parts.peers.nameOf(address);
   }
 
-  /** Begins to look for the leader. */
+  /** Starts tracking the leader. */
   start(): void {
     this.#parts.leaders.start();
   }
 
-  /** Closes the connections; calls under way go on to their end. */
+  /** Closes the connections. Calls in flight run to completion. */
   stop(): void {
     this.#parts.leaders.stop();
     this.#parts.pool.close();
   }
 
   /**
-   * Tells the listener the state of the mesh and each newer one.
-   * @returns the function that ends it
+   * Calls the listener with the cluster state and each update.
+   * @returns a function that unsubscribes
    */
   onCluster(listener: ClusterListener): () => void {
     return this.#clusterWatch.subscribe(listener);

@@ -1,9 +1,8 @@
-// What a call to the mesh ends with when it does not end with an answer: the Problem of the node, or
-// one of the gateway's own where no node gave any.
+// The error of a failed call to the mesh. It carries the node's Problem, or a local one if no node sent any.
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import { DEFAULT_RETRY_AFTER_MS } from "./fixed-limits.js";
 
-/** Thrown by every call to the mesh that was refused or found nobody to answer it. */
+/** Thrown if the mesh rejects a call or no node responds. */
 export class MeshRefusal extends Error {
   override readonly name = "MeshRefusal";
 
@@ -15,7 +14,7 @@ export class MeshRefusal extends Error {
   }
 }
 
-/** A refusal that the caller may try again later, 503. */
+/** Creates a retryable 503 error. */
 export function unavailable(code: string, message: string, cause?: unknown): MeshRefusal {
   const retryAfterMs = DEFAULT_RETRY_AFTER_MS;
   const problem = { code, message, field: "", httpStatus: 503, retryAfterMs, logTimeMs: 0 };
@@ -27,7 +26,7 @@ export function notAccepted({ problem, cause }: MeshRefusal): MeshRefusal {
   return new MeshRefusal({ ...problem, message: `not accepted: ${problem.message}` }, cause);
 }
 
-/** Undefined where the mesh refused or did not answer. */
+/** Resolves to undefined if the mesh rejects the call or does not respond. */
 export async function orUndefined<T>(answer: Promise<T>): Promise<T | undefined> {
   try {
     return await answer;

@@ -1,10 +1,10 @@
-// What the values of options must be so that they can be sent at all. Their bounds are the nodes' to judge.
+// Checks that option values can be encoded and sent. The nodes check their limits.
 import { invalidField } from "./client-errors.js";
 
-/** Whether a value holds, and what it must be: to stand behind its name. */
+/** A predicate, and the error text that follows the option's name if it fails. */
 export type Rule = readonly [holds: (value: unknown) => boolean, words: string];
 
-/** A rule for each option that there is. */
+/** One rule per option. */
 export type Rules<Options> = Readonly<Record<keyof Options, Rule>>;
 
 const HIGHEST_WHOLE = 4_294_967_295;
@@ -17,7 +17,7 @@ export function isText(value: unknown): value is string {
   return typeof value === "string";
 }
 
-/** As `Array.isArray`, which makes `any` of the items of a readonly array. */
+/** Like `Array.isArray`, but does not narrow the items of a readonly array to `any`. */
 export function isArray(value: unknown): boolean {
   return Array.isArray(value);
 }
@@ -26,13 +26,13 @@ export function isObject(value: unknown): value is object {
   return typeof value === "object" && value !== null;
 }
 
-/** Whether a value is an object that has something under each of these names. */
+/** Returns a predicate for objects that have a non-null value for each name. */
 export function hasEach(...names: readonly string[]): (value: unknown) => boolean {
   return (value) =>
     isObject(value) && names.every((name) => (Reflect.get(value, name) ?? null) !== null);
 }
 
-/** Whether a value is one of the words that are the keys of `words`. */
+/** Returns a predicate for strings that are keys of `words`. */
 export function isOneOf(words: object): (value: unknown) => boolean {
   return (value) => isText(value) && Object.hasOwn(words, value);
 }
@@ -59,8 +59,8 @@ export const FUNCTIONS: Rule = [
 export const FLAG: Rule = [(value) => typeof value === "boolean", "must be true or false"];
 
 /**
- * @param path of the object that has the options, with its dot; empty: the options themselves
- * @throws RefusedError "invalid_field" for a value that breaks its rule, and for an option that there is not
+ * @param path path of the options object, with a trailing dot, or empty at the top level
+ * @throws RefusedError "invalid_field" for an invalid value or an unknown option
  */
 export function holdTo(rules: Readonly<Record<string, Rule>>, given: unknown, path = ""): void {
   if (!isObject(given)) throw invalidField(path.slice(0, -1) || "options", "must be an object");
@@ -77,7 +77,7 @@ export function holdTo(rules: Readonly<Record<string, Rule>>, given: unknown, pa
   }
 }
 
-/** @throws RefusedError "invalid_field" for an option that has to be there and is not */
+/** @throws RefusedError "invalid_field" if a required option is missing */
 export function requireEach<Options extends object>(
   rules: Rules<Options>,
   given: Options,

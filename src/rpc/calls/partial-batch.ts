@@ -2,8 +2,8 @@
 import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
 
 /**
- * @param unsent a result for each item of the batch, which stays if the item was not sent
- * @param positions of the items that were sent, in order
+ * @param unsent a default result for each item of the batch, kept if the item was not sent
+ * @param positions indexes of the items that were sent, in order
  */
 export function mergeResults(
   unsent: readonly SubmitTaskResult[],

@@ -1,5 +1,5 @@
-// The addresses of the nodes that a caller knows: those that its directory has, and those that nodes have
-// named, kept while the directory cannot be read.
+// Tracks the node addresses that a caller knows. They come from its directory and from the nodes' responses,
+// which remain usable while the directory is unavailable.
 import { AVOID_MS, MAX_PEERS } from "./fixed-limits.js";
 
 interface NodeAddress {
@@ -8,41 +8,41 @@ interface NodeAddress {
   readonly address: string;
 }
 
-/** Where a caller looks nodes up: the registry, or a list that it was given. */
+/** The source of node addresses: the registry or a configured list. */
 export interface NodeDirectory {
   records(): readonly NodeAddress[];
-  /** The nodes that founded the mesh, as far as that is known. */
+  /** The mesh's initial members, if known. */
   readonly formation: { readonly members: readonly NodeAddress[] } | undefined;
-  /** Told where no node that is known names a leader: there may be others by now. */
+  /** Called if no known node reports a leader, because there may be new nodes. */
   lookAgain?(): void;
   /** Why the latest lookup found no nodes. */
   readonly failure?: string | undefined;
 }
 
-/** In the order of preference. "lost": it was reachable before the latest attempt. */
+/** In order of preference. "lost" means that the address was reachable earlier. */
 const REACHES = ["reachable", "untried", "lost", "never"] as const;
 type Reach = (typeof REACHES)[number];
 
 export class Peers {
   readonly #directory: NodeDirectory;
-  /** Address by id of the members that a node named last. */
+  /** The members that a node last reported, as address by ID. */
   #members = new Map<string, string>();
-  /** Addresses in turn, so that not everything goes to the same node. */
+  /** Round-robin offset, which spreads calls across nodes. */
   #turn = 0;
 
-  /** Node that answers reads, until it fails to: connections stay warm and few. */
+  /** The node used for reads until it fails. Sticking to one keeps connections few and warm. */
   #reader: string | undefined;
-  /** Addresses that failed to answer of late, with the time when they may be tried again. */
+  /** Addresses that recently failed, with the time when each may be retried. */
   readonly #avoided = new Map<string, number>();
 
-  /** Addresses that have been tried, the latest last. */
+  /** Addresses that have been tried, most recent last. */
   readonly #reach = new Map<string, Reach>();
 
   constructor(directory: NodeDirectory) {
     this.#directory = directory;
   }
 
-  /** Every known address once, starting at another one each time. */
+  /** Returns every known address once, starting at a different one each time. */
   inTurn(): readonly string[] {
     const known = new Set(this.#directory.records().map(({ address }) => address));
     for (const address of this.#members.values()) known.add(address);
@@ -52,7 +52,7 @@ export class Peers {
     return [...addresses.slice(this.#turn), ...addresses.slice(0, this.#turn)];
   }
 
-  /** Address by id of every node that is known; what the directory says wins. */
+  /** The address of every known node, by ID. The directory takes precedence. */
   byId(): ReadonlyMap<string, string> {
     const { formation } = this.#directory;
     const known = new Map((formation?.members ?? []).map(({ id, address }) => [id, address]));
@@ -71,7 +71,7 @@ export class Peers {
     return known.find((node) => node.address === address)?.id;
   }
 
-  /** A node to read from: any but the leader, which has enough to do, where another one answers. */
+  /** Picks a node for reads. Prefers a responsive node other than the leader, which is the busiest. */
   forReads(leader: string | undefined): string | undefined {
     if (this.#reader === undefined || this.#reader === leader) {
       const known = this.inTurn();
@@ -81,7 +81,7 @@ export class Peers {
     return this.#reader;
   }
 
-  /** Reads go elsewhere for a while. */
+  /** Temporarily directs reads away from an address. */
   avoid(address: string): void {
     this.#avoided.set(address, performance.now() + AVOID_MS);
     if (this.#reader === address) this.#reader = undefined;
@@ -130,12 +130,12 @@ export class Peers {
     return this.#directory.failure;
   }
 
-  /** No node that is known names a leader. */
+  /** Called if no known node reports a leader. */
   missLeader(): void {
     this.#directory.lookAgain?.();
   }
 
-  /** Remembers the members that a node named. */
+  /** Remembers the members that a node reported. */
   learn(cluster: {
     readonly members: readonly { readonly id: string; readonly address: string }[];
   }): void {

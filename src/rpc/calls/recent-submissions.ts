@@ -1,6 +1,7 @@
-// The log index of the tasks submitted last through this gateway, so that a read that follows a
-// submission sees it although Redis is written after the acknowledgement. An index is one of a mesh's own
-// log: of a mesh that was refounded after a disaster it says nothing, and would be waited for in vain.
+// Remembers the log indexes of recent submissions through this gateway. This gives read-your-writes consistency
+// although Redis is written after the acknowledgement.
+//
+// An index is valid only in its own mesh's log. After disaster recovery, a read could wait for it in vain.
 import type { SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import type { Submit } from "../../platform/tracing/send-spans.js";
 import { MAX_RECENT_SUBMISSIONS } from "./fixed-limits.js";
@@ -10,15 +11,15 @@ export class RecentSubmissions {
   #newer = new Map<string, number>();
   #older = new Map<string, number>();
   readonly #currentMesh: () => string | undefined;
-  /** Whose indexes these are; undefined as long as no mesh was known. */
+  /** The mesh that these indexes belong to. Undefined until a mesh is known. */
   #mesh: string | undefined;
 
-  /** @param currentMesh id of the mesh that is called now; undefined while it is not known */
+  /** @param currentMesh returns the ID of the current mesh, or undefined if it is unknown */
   constructor(currentMesh: () => string | undefined) {
     this.#currentMesh = currentMesh;
   }
 
-  /** The same, and what was accepted by it is remembered. */
+  /** Wraps `submit` to remember accepted submissions. */
   remembering(submit: Submit): Submit {
     return async (item, signal) => {
       const sentTo = this.#currentMesh();
@@ -28,7 +29,7 @@ export class RecentSubmissions {
     };
   }
 
-  /** The same for many at once. */
+  /** Like `remembering`, for batches. */
   rememberingAll(submitAll: SubmitAll): SubmitAll {
     return async (items) => {
       const sentTo = this.#currentMesh();
@@ -42,9 +43,9 @@ export class RecentSubmissions {
   }
 
   /**
-   * Half of the memory is dropped at a time, the older half.
-   * @param sentTo mesh that was known when the submission was sent: which one took it cannot be told where
-   * another has come since
+   * When full, drops the older half of the entries.
+   * @param sentTo the mesh known at send time. If it has changed since, either mesh may have accepted the
+   *   submission.
    */
   #add(accepted: readonly SubmitTaskResponse[], sentTo: string | undefined): void {
     this.#forgetOtherMesh();
@@ -57,7 +58,7 @@ export class RecentSubmissions {
     }
   }
 
-  /** 0 where the task is not one of them. */
+  /** Returns 0 if the task is not remembered. */
   indexOf(taskId: string): number {
     this.#forgetOtherMesh();
     return this.#newer.get(taskId) ?? this.#older.get(taskId) ?? 0;

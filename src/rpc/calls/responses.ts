@@ -1,9 +1,9 @@
-// What the answers of nodes have in common, whatever was asked.
+// Helpers for reading node responses.
 import type { ClientReadableStream } from "@grpc/grpc-js";
 
 export { present } from "../../contract/resources/fields.js";
 
-/** A stream's messages with their type, which its own iterator does not tell. */
+/** Returns a stream as a typed iterable, because its own iterator is untyped. */
 export function messagesOf<T>(call: ClientReadableStream<T>): AsyncIterable<T> {
   return call;
 }

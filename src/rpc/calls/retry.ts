@@ -1,5 +1,5 @@
-// The retry loop of every call to the mesh, for clients and for nodes that forward to the leader.
-// It keeps apart a call that had no effect and one whose response was lost.
+// The retry loop of every call to the mesh, for clients and for nodes that forward to the leader. It
+// distinguishes a call that had no effect from one whose response was lost.
 import pRetry from "p-retry";
 import {
   type CallFailure,
@@ -9,7 +9,7 @@ import {
 } from "../transport/call-outcome.js";
 import { BACKOFF_MAX_MS, BACKOFF_MIN_MS } from "./fixed-limits.js";
 
-/** What the earlier attempts of a call have found. */
+/** Summary of a call's earlier attempts. */
 export interface Attempts {
   readonly count: number;
   readonly lostResponses: number;

@@ -1,5 +1,5 @@
-// Sends submissions to the leader in batches. Their IDs and expiry are fixed before the first
-// attempt, so a resent submission stays one task.
+// Sends submissions to the leader in batches. Their IDs and expiry are fixed before the first attempt, so a
+// resend creates no duplicate.
 import { bulkBytes } from "../../contract/input/request-limits.js";
 import type {
   SubmitTaskRequest,
@@ -78,7 +78,7 @@ export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): Sen
   const stub = stubOf("submitTasks");
   return async (all, sender) => {
     const endsAtMs = Date.now() + OPERATION_LIFETIME_MS;
-    // An earlier attempt of a handler may have submitted the same.
+    // An earlier attempt of the parent's handler may have submitted the same task.
     const mayBeKnown = all.some(({ parent }) => parent !== "");
     let items = all;
     let deliveries = 0;

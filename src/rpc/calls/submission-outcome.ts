@@ -1,5 +1,5 @@
-// What came of one submission, by the leader's answer to the whole call. That is held to what it can be: one of a broken
-// leader must neither stop who has asked, nor tell him of a task that he has not submitted.
+// Extracts each submission's outcome from the leader's batch response. The response is validated, so that a
+// faulty leader can neither crash the caller nor report a task that it did not submit.
 import type {
   SubmitTaskRequest,
   SubmitTaskResponse,
@@ -9,7 +9,10 @@ import type { Submit } from "../../platform/tracing/send-spans.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 import { payloadText } from "../../wire/payload.js";
 
-/** Never throws. @param at position of the item in the call */
+/**
+ * Never throws.
+ * @param at position of the item in the call
+ */
 export function outcomeOf(
   results: readonly SubmitTaskResult[],
   at: number,
@@ -22,7 +25,7 @@ export function outcomeOf(
       if (!mayBeOf(item, value)) return senseless("a task that was not submitted");
       if (value.created && value.task?.data === "")
         value.task.data = payloadText(item.data) || "null";
-      // A task under the id that was chosen here is new to the client, also where a resend found it.
+      // A task with the ID chosen here is new to the client, even if a resend found it already there.
       const isKnown = value.created || value.task?.id !== item.id;
       return isKnown ? outcome : { $case: "submitted", value: { ...value, created: true } };
     }
@@ -40,14 +43,17 @@ export function outcomeOf(
   }
 }
 
-/** By its keys alone a submission may be a task of another id, which is there already. */
+/** Only a submission with a key can resolve to an existing task with a different ID. */
 function mayBeOf(item: SubmitTaskRequest, { task, created }: SubmitTaskResponse): boolean {
   if (task === undefined) return false;
   const hasKey = item.idempotencyKey !== "" || item.uniqueKey !== "" || item.debounce !== undefined;
   return task.id === item.id || (!created && hasKey);
 }
 
-/** A new task of which the leader has said no more than that it is like this one: what tells them apart is what was sent. */
+/**
+ * Reconstructs a new task that the leader reported only as like an earlier one. The differing fields come from
+ * the request.
+ */
 function likeTask(
   { task, created, index }: SubmitTaskResponse,
   {
@@ -79,13 +85,13 @@ function likeTask(
   };
 }
 
-/** The task may be there all the same: who sends it again under its id, or its key, does not have two. */
+/** The task may exist anyway. Resubmitting with the same ID or key creates no duplicate. */
 function senseless(what: string): SubmitOutcome {
   const message = `the node responded to a submission with ${what}: it may or may not have been accepted`;
   return { $case: "failed", error: unavailable("outcome_unknown", message) };
 }
 
-// Many submissions at once: one promise for all of them, and an outcome for each.
+// A batch submission has one promise, with an outcome for each item.
 
 export type SubmitOutcome =
   | { readonly $case: "submitted"; readonly value: SubmitTaskResponse }
@@ -94,7 +100,7 @@ export type SubmitOutcome =
 /** Never rejects; the outcomes are in the order of the items. */
 export type SubmitAll = (items: readonly SubmitTaskRequest[]) => Promise<readonly SubmitOutcome[]>;
 
-/** Each by itself, where something is done for each. */
+/** Builds a SubmitAll that submits items individually, for when each needs its own processing. */
 export function eachBy(submit: Submit): SubmitAll {
   const one = async (item: SubmitTaskRequest): Promise<SubmitOutcome> => {
     try {

@@ -1,5 +1,5 @@
-// From what an application asks for to a submission on the wire. Values that could not be encoded are refused
-// here, since others share the call; everything else is judged by the node, which names the field.
+// Converts an application's submission to its wire format. Values that cannot be encoded are rejected here,
+// because other submissions share the call. The node validates everything else and reports the field.
 import { stringifyField } from "../../contract/input/json-text.js";
 import { isSpanContextValid, trace } from "@opentelemetry/api";
 import {
@@ -90,7 +90,7 @@ const BACKOFF_RULES: Rules<Backoff> = {
 };
 
 /**
- * One submission on the wire, without an id.
+ * Builds the wire request for one submission, without an ID.
  * @throws RefusedError "invalid_field"
  */
 export function submissionOf(type: string, data: string, given: SubmitOptions): SubmitTaskRequest {
@@ -121,8 +121,8 @@ export function submissionOf(type: string, data: string, given: SubmitOptions): 
 }
 
 /**
- * The data of a task as JSON text, held to its schema as the worker will read it.
- * @throws RefusedError "invalid_field" naming the path in the data
+ * Serializes task data as JSON and validates it against its schema in the form that the worker will read.
+ * @throws RefusedError "invalid_field" with the path in the data
  */
 export async function dataTextOf(
   name: string,
@@ -150,7 +150,10 @@ export function jsonOf(data: unknown, field: string): string {
   throw invalidField(field, `cannot be serialized as JSON: it is a ${typeof data}`);
 }
 
-/** Of the active span: what becomes of the task hangs below it. Empty without an OpenTelemetry SDK. */
+/**
+ * The trace context of the active span, which becomes the parent of the task's spans. Empty without an
+ * OpenTelemetry SDK.
+ */
 function activeTrace(): TraceCarrier {
   const context = trace.getActiveSpan()?.spanContext();
   return context === undefined || !isSpanContextValid(context)

@@ -1,5 +1,5 @@
-// Follows the changes of tasks through whichever node answers: when one goes away the next goes on
-// behind the last change that was handed out, so that none is missed and none comes twice.
+// Watches task changes through any available node. After a node fails, the watch resumes at another after the
+// last delivered change, so none is missed or repeated.
 import { setTimeout as pause } from "node:timers/promises";
 import { isConnected, type PeerPool } from "../transport/client-pool.js";
 import { oldestIndexOf, problemOf } from "../transport/status.js";
@@ -11,7 +11,7 @@ import { CONNECT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 import type { Peers } from "./peers.js";
 
-/** A place in the log: the change number `position` of entry `index`, both as in WatchTasks. */
+/** A position in the log: change number `position` of entry `index`, as in WatchTasks. */
 export interface WatchPosition {
   readonly index: number;
   readonly position: number;
@@ -20,8 +20,8 @@ export interface WatchPosition {
 const EVENT_ID = /^(\d{1,15})(?:-(\d{1,9}))?$/;
 
 /**
- * Where a watch goes on whose client saw the event `id`: behind the change `<index>-<position>`, or
- * behind the whole entry `<index>`. Undefined for what is no id.
+ * Returns the position at which to resume after the event `id`, which is either a change (`<index>-<position>`)
+ * or a whole entry (`<index>`). Undefined if the ID is invalid.
  */
 export function positionAfter(id: string): WatchPosition | undefined {
   const match = EVENT_ID.exec(id);
@@ -33,31 +33,31 @@ export function positionAfter(id: string): WatchPosition | undefined {
 }
 
 export interface WatchRequest {
-  /** Ids to watch; none means all. */
+  /** IDs to watch. Empty means all. */
   readonly ids: readonly string[];
-  /** Only tasks of this type; empty: of any. */
+  /** Only tasks of this type. Empty means any. */
   readonly type: string;
-  /** Only tasks of this queue; empty: of any. */
+  /** Only tasks of this queue. Empty means any. */
   readonly queue: string;
-  /** First change wanted; undefined: what comes from now on. */
+  /** The first change to send. Undefined means from now on. */
   readonly from: WatchPosition | undefined;
-  /** Also send the notices of the queue. */
+  /** Also send queue notices. */
   readonly notices?: boolean;
 }
 
 export type WatchStep =
-  /** `next` is where a watch goes on that has seen `changes`; there may be none. */
+  /** `next` is the position at which to resume after `changes`, which may be empty. */
   | {
       readonly kind: "changes";
       readonly changes: readonly WatchTasksResponse[];
       readonly next: WatchPosition;
     }
-  /** Changes were asked for that are not kept any more: the watch goes on at `next`. */
+  /** The requested changes are no longer retained. The watch continues at `next`. */
   | { readonly kind: "reset"; readonly next: WatchPosition };
 
 export interface WatchBounds {
   readonly signal: AbortSignal;
-  /** How long a node is looked for at the beginning, in milliseconds. */
+  /** How long to look for a node initially, in milliseconds. */
   readonly retryForMs: number;
 }
 
@@ -76,9 +76,8 @@ export class TaskWatch {
   }
 
   /**
-   * The changes in log order until `signal` is aborted. The first step comes once a node serves.
-   * @throws MeshRefusal where no node serves it within `retryForMs` of the beginning, or where a node
-   * refuses the request itself
+   * Yields changes in log order until `signal` is aborted. The first step arrives once a node serves the watch.
+   * @throws MeshRefusal if no node serves it within `retryForMs` of the start, or if a node rejects the request
    */
   async *follow(
     request: WatchRequest,
@@ -118,7 +117,7 @@ export class TaskWatch {
     }
   }
 
-  /** What one node tells, and why it ended. */
+  /** Yields the changes from one node and returns why its stream ended. */
   async *#oneNode(
     request: WatchRequest,
     signal: AbortSignal,

@@ -1,5 +1,5 @@
-// Puts rules in force at every end of a link, and takes them away there: called past the links
-// themselves, since what cuts a link must not cut off whoever is to heal it.
+// Applies and removes fault rules at both ends of a link. Its calls bypass the impaired links, so that a cut
+// link can still be healed.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { ActiveLinkRule, UnreachablePeer } from "../../gen/mesh/v1/chaos_service.js";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
@@ -18,19 +18,19 @@ import { mergedRules, type SpreadRule, wireActiveRule, wireRule } from "./link-r
 import { type PeerStub, tryPeer } from "../transport/unary-client.js";
 
 export interface LinkControlOptions {
-  /** The node, or the gateway, that this is. */
+  /** The name of this node or gateway. */
   readonly self: string;
   readonly table: LinkTable;
-  /** Address by id of every node that is known. */
+  /** The address of every known node, by ID. */
   readonly nodes: () => ReadonlyMap<string, string>;
   /** Default: no TLS. */
   readonly credentials?: ChannelCredentials | undefined;
 }
 
-/** Thrown for the end of a link that is no node that is known here. */
+/** Thrown if an end of a link is not a known node. */
 export class UnknownPeer extends InvalidLinkRule {}
 
-/** The link from one peer to another; where `both`, the way back as well. */
+/** The link from one peer to another, and the reverse direction if `both` is set. */
 export interface LinkPair {
   readonly from: string;
   readonly to: string;
@@ -38,10 +38,10 @@ export interface LinkPair {
 }
 
 export interface LinkReach {
-  /** Peers at which it is done. */
+  /** Peers that applied the change. */
   readonly at: string[];
   readonly unreachable: UnreachablePeer[];
-  /** What a node refused it with, where one did. */
+  /** The first rejection from a node, if any. */
   readonly refused: Problem | undefined;
 }
 
@@ -61,7 +61,7 @@ type Told<T> =
 
 export class LinkControl {
   readonly #options: LinkControlOptions;
-  /** Without the credentials that put links under it. */
+  /** Connections that bypass fault injection. */
   readonly #direct: ClientPool;
 
   constructor(options: LinkControlOptions) {
@@ -71,8 +71,8 @@ export class LinkControl {
   }
 
   /**
-   * Puts a rule in force at both ends of its link, at the other end first.
-   * @throws InvalidLinkRule where the rule is out of bounds
+   * Applies a rule at both ends of its link, the remote end first.
+   * @throws InvalidLinkRule if a value is out of range
    * @throws UnknownPeer
    */
   async set(rule: LinkRule, both: boolean): Promise<LinkReach> {
@@ -88,8 +88,8 @@ export class LinkControl {
   }
 
   /**
-   * Puts a rule in force here alone.
-   * @throws InvalidLinkRule also where the link is none of this peer's
+   * Applies a rule in this process only.
+   * @throws InvalidLinkRule if the rule is invalid or this peer is not an end of the link
    */
   setHere(rule: LinkRule, both: boolean): void {
     const { self, table } = this.#options;
@@ -114,7 +114,7 @@ export class LinkControl {
     return reachOf(told, ends.includes(self) ? self : undefined);
   }
 
-  /** Lifts the rules of one pair in this process, or all of them. */
+  /** Removes the rules of one pair, or all rules, in this process. */
   healHere(pair?: LinkPair): void {
     const { table } = this.#options;
     if (pair === undefined) {
@@ -126,7 +126,7 @@ export class LinkControl {
     if (both) table.heal({ from: to, to: from });
   }
 
-  /** The rules in force in this process. */
+  /** The active rules in this process. */
   rulesHere(): ActiveLinkRule[] {
     return this.#options.table.rules().map(wireActiveRule);
   }
@@ -143,12 +143,12 @@ export class LinkControl {
     return { links, unreachable: reachOf(told).unreachable };
   }
 
-  /** Closes its own connections; rules stay in force. */
+  /** Closes its own connections. Rules stay active. */
   close(): void {
     this.#direct.close();
   }
 
-  /** A rule for a name that nobody has would be kept, and do nothing. */
+  /** A rule for an unknown peer would be stored but have no effect. */
   #checkKnown(field: "from" | "to", peer: string): void {
     const { self, nodes } = this.#options;
     if (peer === self || peer === REDIS_PEER) return;
@@ -163,7 +163,7 @@ export class LinkControl {
     }
   }
 
-  /** Calls each of these nodes but this one; where one fails the others are told all the same. */
+  /** Calls each of these nodes except this one. One failure does not affect the other calls. */
   #tell<Request, Response>(
     ids: readonly string[],
     stub: PeerStub<Request, Response>,
@@ -197,7 +197,7 @@ export class LinkControl {
   }
 }
 
-/** Peers that open connections on a link: nobody connects to a gateway, and Redis to nobody. */
+/** The peers that open connections on a link. A gateway receives none, and Redis opens none. */
 function endsOf({ from, to }: Pick<LinkRule, "from" | "to">): readonly string[] {
   const ends = [from, to];
   return ends.includes(GATEWAY_PEER) ? [GATEWAY_PEER] : ends.filter((peer) => peer !== REDIS_PEER);

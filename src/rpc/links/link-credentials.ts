@@ -1,5 +1,5 @@
-// Puts the links under gRPC: channels with these credentials connect through the link to the peer
-// that their target is the address of. grpc-js has no other place where a socket can be handed in.
+// Injects link faults into gRPC. Channels with these credentials connect through the link to their target peer.
+// Credentials are the only grpc-js hook that can supply a socket.
 import { ChannelCredentials } from "@grpc/grpc-js";
 import { asSocket, LinkedSocket, type LinkEnds } from "./linked-socket.js";
 import { LinkGate } from "./link-gate.js";
@@ -10,7 +10,7 @@ type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
 export class LinkCredentials extends ChannelCredentials {
   readonly #inner: ChannelCredentials;
   readonly #endsTo: (address: string) => LinkEnds;
-  /** @param endsTo the link to whoever is reached at host:port */
+  /** @param endsTo returns the link to the peer at host:port */
   constructor(inner: ChannelCredentials, endsTo: (address: string) => LinkEnds) {
     super();
     this.#inner = inner;
@@ -21,7 +21,7 @@ export class LinkCredentials extends ChannelCredentials {
     return this.#inner._isSecure();
   }
 
-  /** Channels share a connection only where their links are the same. */
+  /** Channels may share a connection only if they use the same links. */
   override _equals(other: ChannelCredentials): boolean {
     return this === other;
   }
@@ -32,7 +32,7 @@ export class LinkCredentials extends ChannelCredentials {
     let giveUp: (() => void) | undefined;
     let destroyed = false;
     return {
-      // Asked before the TCP connection is made: under a cut there is none, and no refusal either.
+      // Runs before the TCP connect. On a cut link, the connection is neither made nor refused.
       waitForReady: async () => {
         await new Promise<void>((resolve, reject) => {
           giveUp = () => reject(new Error("the channel was closed"));

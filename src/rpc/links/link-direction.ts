@@ -1,8 +1,8 @@
-// One direction between two peers: the rule in force, and what it does to a parcel or a message. All
-// connections between the two share it, whoever opened them.
+// One direction of a link between two peers: its active rule and that rule's effect on bytes and messages. All
+// connections between the two share it, whichever side opened them.
 import type { LinkRule } from "./link-rule.js";
 
-/** First wait of TCP before it sends again (RFC 6298 has 1 s, Linux 200 ms), doubled each time. */
+/** Initial TCP retransmission timeout (1 s in RFC 6298, 200 ms in Linux). It doubles each time. */
 const RETRANSMIT_MS = 200;
 const MAX_RETRANSMITS = 6;
 
@@ -10,7 +10,7 @@ export class LinkDirection {
   readonly #random: () => number;
   readonly #watchers = new Set<() => void>();
   #rule: LinkRule | undefined;
-  /** The bandwidth is taken until then. */
+  /** Time until which the bandwidth is in use. */
   #busyUntilMs = 0;
 
   constructor(
@@ -25,7 +25,7 @@ export class LinkDirection {
     return this.#rule;
   }
 
-  /** True where whatever is sent passes at once. */
+  /** Whether traffic passes unimpaired. */
   get isFree(): boolean {
     return this.#rule === undefined;
   }
@@ -34,22 +34,22 @@ export class LinkDirection {
     return this.#rule !== undefined && (this.#rule.cut || this.#rule.lossRate >= 1);
   }
 
-  /** From now on `rule` is in force, or none; what waits is told. */
+  /** Sets or clears the rule and notifies the watchers. */
   become(rule: LinkRule | undefined): void {
     this.#rule = rule;
     this.#busyUntilMs = 0;
     for (const tell of [...this.#watchers]) tell();
   }
 
-  /** Calls `tell` after each change of the rule; returns how to end that. */
+  /** Calls `tell` after each rule change. Returns a function that unsubscribes. */
   onChange(tell: () => void): () => void {
     this.#watchers.add(tell);
     return () => this.#watchers.delete(tell);
   }
 
   /**
-   * When so many bytes arrive that are sent at `nowMs`, were the link not cut.
-   * @param retransmits whether loss makes them late
+   * Returns the arrival time of `bytes` sent at `nowMs`, ignoring any cut.
+   * @param retransmits whether loss adds retransmission delay
    */
   arrivalMs(bytes: number, nowMs: number, retransmits: boolean): number {
     const rule = this.#rule;
@@ -69,7 +69,7 @@ export class LinkDirection {
     return atMs;
   }
 
-  /** What arrives of messages that may be lost, and may come twice; the same list where all does. */
+  /** Applies loss and duplication to messages. Returns the same array if the rule has neither. */
   surviving<T>(messages: readonly T[]): readonly T[] {
     const rule = this.#rule;
     if (rule === undefined || (rule.lossRate === 0 && rule.duplicateRate === 0)) return messages;

@@ -1,5 +1,5 @@
-// One direction of one connection: what is sent waits here for as long as the link's rule wants, and
-// leaves in the order in which it came. Under a cut nothing leaves.
+// One direction of one connection. Holds data for as long as the link's rule requires, then delivers it in
+// order. Nothing is delivered while the link is cut.
 import type { LinkDirection } from "./link-direction.js";
 
 interface Parcel {
@@ -29,12 +29,12 @@ export class LinkGate {
     return this.#heldBytes;
   }
 
-  /** True where what is sent now is delivered before `send` returns. */
+  /** Whether data sent now is delivered before `send` returns. */
   get isOpen(): boolean {
     return this.#waiting.length === 0 && this.link.isFree;
   }
 
-  /** `deliver` is called when so many bytes arrive: before this returns where nothing is in the way. */
+  /** Calls `deliver` when the bytes arrive, synchronously if the gate is open. */
   send(bytes: number, deliver: () => void): void {
     if (this.isOpen) {
       deliver();
@@ -49,7 +49,7 @@ export class LinkGate {
     this.#release();
   }
 
-  /** Forgets what waits: it never arrives. */
+  /** Discards all held data. */
   clear(): void {
     this.#waiting = [];
     this.#heldBytes = 0;
@@ -57,7 +57,7 @@ export class LinkGate {
   }
 
   #release(): void {
-    // A delivery may send more, or change the rule: the loop below sees to both.
+    // A delivery may send more data or change the rule. The loop below handles both.
     if (this.#releasing) return;
     this.#releasing = true;
     for (let head = this.#waiting[0]; head !== undefined; head = this.#waiting[0]) {
@@ -70,7 +70,7 @@ export class LinkGate {
     this.#arm();
   }
 
-  /** A link that is free again holds nothing back, whatever was on its way. */
+  /** A healed link releases everything immediately. */
   #mayLeave({ dueMs }: Parcel): boolean {
     return this.link.isFree || (!this.link.isCut && dueMs <= performance.now());
   }

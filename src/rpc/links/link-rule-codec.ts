@@ -1,4 +1,4 @@
-// Rules of links as they are on the wire, and as src/rpc/links knows them.
+// Converts link rules between their wire and internal formats.
 import { type ActiveLinkRule, LinkRule } from "../../gen/mesh/v1/chaos_service.js";
 import type {
   ActiveLinkRule as OwnActiveRule,
@@ -7,14 +7,13 @@ import type {
 } from "../links/link-rule.js";
 import { QueueError } from "../../contract/errors.js";
 
-/** Fields that have other names outside. */
+/** Fields whose API names differ from their internal names. */
 const OUTER_NAMES: Partial<Record<keyof OwnRule, keyof LinkRule>> = {
   lossRate: "loss",
   duplicateRate: "duplicate",
   bytesPerSecond: "bandwidthBytesPerSecond",
 };
 
-/** A rule as it goes over the wire. */
 export function wireRule(rule: OwnRule): LinkRule {
   const { lossRate, duplicateRate, bytesPerSecond, ...same } = rule;
   return {
@@ -25,7 +24,7 @@ export function wireRule(rule: OwnRule): LinkRule {
   };
 }
 
-/** A rule as links/ has it; its values are not checked here. */
+/** Converts a wire rule to the internal format, without validating it. */
 export function ownRule(rule: LinkRule): OwnRule {
   const { loss, duplicate, bandwidthBytesPerSecond, ...same } = rule;
   return {
@@ -36,29 +35,29 @@ export function ownRule(rule: LinkRule): OwnRule {
   };
 }
 
-/** A rule that is in force, with the time that it has to go. */
+/** Converts an active rule, with its remaining time, to the wire format. */
 export function wireActiveRule({ healsInMs, ...rule }: OwnActiveRule): ActiveLinkRule {
   return { rule: wireRule(rule), healsInMs };
 }
 
-/** The field at fault by the name that it has outside. */
+/** The API name of the invalid field. */
 export function outerFieldOf({ field }: InvalidLinkRule): string {
   return OUTER_NAMES[field] ?? field;
 }
 
-/** A rule that links/ refuses, as the refusal "invalid_field" that a client sees. */
+/** Converts an invalid rule to the "invalid_field" error that clients see. */
 export function invalidRule(error: InvalidLinkRule): QueueError {
   const field = outerFieldOf(error);
   return new QueueError("invalid_field", `${field}: ${error.reason}`, { field, cause: error });
 }
 
-/** A rule, and the peers at which it is in force; the longest time that it has to go at one. */
+/** A rule, the peers at which it is active, and its longest remaining time among them. */
 export interface SpreadRule extends LinkRule {
   readonly healsInMs: number;
   readonly at: readonly string[];
 }
 
-/** The rules of many peers as one list; one that is the same at several is there once. */
+/** Merges the rules of several peers, listing identical rules once. */
 export function mergedRules(
   peers: readonly { readonly id: string; readonly links: readonly ActiveLinkRule[] }[],
 ): SpreadRule[] {

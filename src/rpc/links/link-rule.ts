@@ -1,51 +1,50 @@
-// What can be wrong with a link on purpose: one rule for each ordered pair of peers, and its bounds.
+// Defines fault injection rules for links, one per ordered pair of peers, and their limits.
 
-/** Name of the Redis that nodes and gateways talk to, as a peer of theirs. */
+/** The peer name of the Redis that nodes and gateways use. */
 export const REDIS_PEER = "redis";
-/** Name of every gateway, as a peer of the nodes. */
+/** The peer name shared by all gateways. */
 export const GATEWAY_PEER = "gateway";
 
 export const MAX_DELAY_MS = 60_000;
 export const MAX_JITTER_MS = 60_000;
 export const MAX_BYTES_PER_SECOND = 10_000_000_000;
 export const MAX_RULE_MS = 86_400_000;
-/** Rules that a table holds; 50 nodes have 2,450 ordered pairs. */
+/** Maximum rules per table. 50 nodes have 2,450 ordered pairs. */
 export const MAX_RULES = 4_096;
 
-/** Directions that a table remembers; one that was impaired once is never forgotten. */
+/** Maximum directions per table. A direction that was once impaired is never removed. */
 export const MAX_DIRECTIONS = 4 * MAX_RULES;
 
 export const PEER_NAME = /^[a-z0-9][a-z0-9-]{0,62}$/;
 
-/** How traffic from one peer to another is impaired; the way back has a rule of its own. */
+/** How traffic from one peer to another is impaired. The reverse direction has its own rule. */
 export interface LinkRule {
   readonly from: string;
   readonly to: string;
-  /** Nothing passes, and nobody is told. */
+  /** Silently blocks all traffic. */
   readonly cut: boolean;
   readonly delayMs: number;
-  /** Up to so much is added to the delay, evenly distributed. Order is kept, as TCP keeps it. */
+  /** Maximum extra delay, uniformly distributed. Order is preserved, as in TCP. */
   readonly jitterMs: number;
   /**
-   * 0 to 1. So many Raft messages are dropped; of other traffic, which TCP would send again, so many
-   * writes are late by a retransmission or more.
+   * Fraction of Raft messages that are dropped, from 0 to 1. For other traffic, the fraction of writes delayed
+   * by one or more simulated TCP retransmissions.
    */
   readonly lossRate: number;
-  /** 0 to 1. So many Raft messages arrive twice. */
+  /** Fraction of Raft messages that arrive twice, from 0 to 1. */
   readonly duplicateRate: number;
-  /** 0: as many as there are. */
+  /** 0 means unlimited. */
   readonly bytesPerSecond: number;
-  /** After so long the link heals by itself; 0: not by itself. */
+  /** Time after which the link heals automatically. 0 means never. */
   readonly forMs: number;
 }
 
-/** A rule in force. */
 export interface ActiveLinkRule extends LinkRule {
-  /** Until the link heals by itself; 0: it does not. */
+  /** Time until the link heals automatically. 0 means never. */
   readonly healsInMs: number;
 }
 
-/** A rule that says nothing yet. */
+/** A rule with no effect. */
 export const noImpairment = (from: string, to: string): LinkRule => ({
   from,
   to,
@@ -58,7 +57,7 @@ export const noImpairment = (from: string, to: string): LinkRule => ({
   forMs: 0,
 });
 
-/** Thrown for a rule that is out of bounds, or for links that are not there; nothing was changed. */
+/** Thrown for a rule that is out of range or names a nonexistent link. Nothing was changed. */
 export class InvalidLinkRule extends Error {
   override readonly name = "InvalidLinkRule";
 
@@ -71,7 +70,7 @@ export class InvalidLinkRule extends Error {
   }
 }
 
-/** @throws InvalidLinkRule for the first field at fault */
+/** @throws InvalidLinkRule for the first invalid field */
 export function checkLinkRule(rule: LinkRule): void {
   checkPeer("from", rule.from);
   checkPeer("to", rule.to);
@@ -86,7 +85,7 @@ export function checkLinkRule(rule: LinkRule): void {
   checkInteger("forMs", rule.forMs, MAX_RULE_MS);
 }
 
-/** True where the rule changes nothing. */
+/** Whether the rule has no effect. */
 export function isHarmless(rule: LinkRule): boolean {
   const { cut, delayMs, jitterMs, lossRate, duplicateRate, bytesPerSecond } = rule;
   return !cut && delayMs + jitterMs + lossRate + duplicateRate + bytesPerSecond === 0;

@@ -1,5 +1,5 @@
-// The one table of what is wrong with the links of a mesh on purpose. Who holds it, a process or a
-// test with many nodes in one process, sets and heals; connections ask it by direction.
+// The table of injected link faults. Its owner, a process or a test that runs several nodes in one process,
+// sets and heals rules. Connections look them up by direction.
 import { LinkDirection } from "./link-direction.js";
 import {
   type ActiveLinkRule,
@@ -12,13 +12,13 @@ import {
   noImpairment,
 } from "./link-rule.js";
 
-/** Which links: an end that is left out stands for any. */
+/** Selects links. An omitted end matches any peer. */
 export interface LinkSelection {
   readonly from?: string;
   readonly to?: string;
 }
 
-/** As of the configuration. */
+/** The `chaos` section of the configuration. */
 export interface ChaosConfig {
   readonly enabled: boolean;
   readonly seed: number;
@@ -30,10 +30,10 @@ export class LinkTable {
 
   readonly #listeners = new Set<(rule: LinkRule) => void>();
 
-  /** @param seed of every random choice; each link draws from a sequence of its own */
+  /** @param seed seeds all random choices. Each link has its own sequence. */
   constructor(readonly seed: number) {}
 
-  /** The direction between two peers, whatever its rule is or will be. */
+  /** Returns the direction between two peers. The same object tracks later rule changes. */
   direction(from: string, to: string): LinkDirection {
     const key = keyOf(from, to);
     let direction = this.#directions.get(key);
@@ -44,14 +44,17 @@ export class LinkTable {
     return direction;
   }
 
-  /** Tells each rule that is set, and one without impairment where a link heals; returns how to end that. */
+  /**
+   * Calls the listener with each rule that is set, and with a no-op rule when a link heals. Returns a function
+   * that unsubscribes.
+   */
   onRule(listener: (rule: LinkRule) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
   /**
-   * Puts a rule in place of the one that the link had.
+   * Replaces the link's rule.
    * @throws InvalidLinkRule
    */
   set(rule: LinkRule): void {
@@ -79,7 +82,7 @@ export class LinkTable {
     this.#tell(rule);
   }
 
-  /** Takes the rules of the selected links away; tells how many there were. */
+  /** Removes the rules of the selected links and returns their number. */
   heal({ from, to }: LinkSelection = {}): number {
     let healed = 0;
     for (const [key, { rule }] of [...this.#rules]) {
@@ -92,7 +95,7 @@ export class LinkTable {
     return healed;
   }
 
-  /** The rules in force, by `from` and `to`. */
+  /** The active rules, sorted by `from` and `to`. */
   rules(): readonly ActiveLinkRule[] {
     return [...this.#rules]
       .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -109,12 +112,12 @@ export class LinkTable {
   }
 }
 
-/** What whoever asks for chaos is told where there is none. */
+/** The error message for fault injection requests when it is disabled. */
 export const CHAOS_DISABLED =
   "chaos.enabled is false: set it to true in cluster.config.json, or TASKMESH_CHAOS_ENABLED=true, " +
   "for nodes and gateway, and start them again";
 
-/** The table of a process; undefined where its configuration allows no chaos. */
+/** Creates a process's table. Undefined if fault injection is disabled. */
 export function linkTable(chaos: ChaosConfig): LinkTable | undefined {
   return chaos.enabled ? new LinkTable(chaos.seed) : undefined;
 }
@@ -136,9 +139,9 @@ function ruleEnd(forMs: number, heal: () => void): RuleEnd {
 
 const keyOf = (from: string, to: string): string => `${from} ${to}`;
 
-// Seeded random numbers: what a lossy link does can be had again from the same seed.
+// Seeded random numbers make the behaviour of a lossy link reproducible.
 
-/** mulberry32 (Tommy Ettinger, public domain): numbers from 0 to 1, evenly distributed. */
+/** mulberry32 (Tommy Ettinger, public domain). Returns uniform numbers from 0 to 1. */
 export function seededRandom(seed: number): () => number {
   let state = seed >>> 0;
   return () => {
@@ -149,7 +152,7 @@ export function seededRandom(seed: number): () => number {
   };
 }
 
-/** FNV-1a of a text, for a seed of its own for each link. */
+/** FNV-1a hash, which gives each link its own seed. */
 function seedOf(text: string): number {
   let hash = 0x811c9dc5;
   for (let at = 0; at < text.length; at += 1) {

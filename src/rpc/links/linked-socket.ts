@@ -1,27 +1,27 @@
-// A TCP connection as seen from the side that opened it, with its link in between: bytes, the end and
-// a reset pass both gates, so that a cut is silence, as it is where a network is partitioned.
+// The client side of a TCP connection with fault injection. Data, FIN and reset all pass through the link's
+// gates, so a cut is silent like a real network partition.
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
 import type { LinkDirection } from "./link-direction.js";
 import { LinkGate } from "./link-gate.js";
 
-/** What a sender may write into a link that holds it back; a kernel's send buffer is about that. */
+/** Bytes that a sender may write to a blocked link, roughly a kernel send buffer. */
 const SEND_BUFFER_BYTES = 1_048_576;
-/** What the peer may have sent into a link that holds it back before it is not read any more. */
+/** Bytes from the peer that a blocked link holds before reading pauses. */
 const RECEIVE_BUFFER_BYTES = 1_048_576;
 
-/** Both directions of a link, from the side that opens connections. */
+/** Both directions of a link, seen from the side that opens connections. */
 export interface LinkEnds {
   readonly outbound: LinkDirection;
   readonly inbound: LinkDirection;
-  /** Whether loss makes bytes late; not where messages are lost as a whole. */
+  /** Whether loss adds retransmission delay. False if whole messages are dropped instead. */
   readonly retransmits: boolean;
 }
 
 type Done = (error?: Error | null) => void;
 
 export class LinkedSocket extends Duplex {
-  /** As of net.Socket: "connect" is emitted when it is over. */
+  /** As in net.Socket. "connect" is emitted when it becomes false. */
   connecting = true;
   /** As in net.Socket. The keepalive reads them. */
   bytesRead = 0;
@@ -39,7 +39,7 @@ export class LinkedSocket extends Duplex {
     this.#in = new LinkGate(inbound, retransmits);
   }
 
-  /** A connection that stands, with a link put in between. */
+  /** Wraps an established connection. */
   static over(raw: Socket, ends: LinkEnds): LinkedSocket {
     const socket = new LinkedSocket(ends);
     socket.#attach(raw);
@@ -47,7 +47,7 @@ export class LinkedSocket extends Duplex {
     return socket;
   }
 
-  /** Connects by `open` once the link lets a connection be made. */
+  /** Calls `open` once the link allows a connection. */
   static dial(open: () => Socket, ends: LinkEnds): LinkedSocket {
     const socket = new LinkedSocket(ends);
     socket.#handshake(() => {
@@ -77,7 +77,7 @@ export class LinkedSocket extends Duplex {
     return this;
   }
 
-  /** As of net.Socket: "timeout" after so long without traffic; 0 ends that. */
+  /** As in net.Socket: emits "timeout" after `ms` without traffic. 0 disables it. */
   setTimeout(ms: number, listener?: () => void): this {
     clearTimeout(this.#idle?.timer);
     this.#idle = undefined;
@@ -130,7 +130,7 @@ export class LinkedSocket extends Duplex {
     done(error);
   }
 
-  /** SYN there, SYN and ACK back: no connection is made under a cut of either direction. */
+  /** Simulates SYN and SYN-ACK, so a cut in either direction prevents the connection. */
   #handshake(made: () => void): void {
     this.#out.send(0, () => this.#in.send(0, made));
   }
@@ -161,7 +161,7 @@ export class LinkedSocket extends Duplex {
       this.#in.send(0, () => this.destroy(error));
     });
     raw.on("close", () => {
-      // After an end the reader comes to it in its own time.
+      // After a FIN, let the reader drain the stream.
       if (!this.#ended) this.#in.send(0, () => this.destroy());
     });
   }
@@ -197,8 +197,8 @@ export class LinkedSocket extends Duplex {
   }
 
   /**
-   * Ends the connection under it. Where the link is cut the peer does not hear of that before the
-   * link has healed: it is then answered with a reset, as by a host that has forgotten the connection.
+   * Closes the underlying connection. If the link is cut, the peer notices only after it heals. It then gets a
+   * reset, as from a host that has forgotten the connection.
    */
   #leave(): void {
     const raw = this.#raw;
@@ -220,7 +220,10 @@ export class LinkedSocket extends Duplex {
   }
 }
 
-/** For HTTP/2, TLS and ioredis, whose types know net.Socket alone: they use what is here of it. */
+/**
+ * Casts for HTTP/2, TLS and ioredis. Their types require net.Socket, but they use only the members implemented
+ * here.
+ */
 export function asSocket(stream: LinkedSocket): Socket {
   if (!servesAsSocket(stream)) throw new TypeError("a linked socket lacks a method of a socket");
   return stream;

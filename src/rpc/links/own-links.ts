@@ -1,4 +1,4 @@
-// The links of one peer, a node or a gateway, as those see them that open its connections.
+// The links of one node or gateway, for the code that opens its connections.
 import { type ChannelCredentials, credentials } from "@grpc/grpc-js";
 import { LinkCredentials } from "./link-credentials.js";
 import { REDIS_PEER } from "./link-rule.js";
@@ -6,17 +6,17 @@ import type { LinkTable } from "./link-table.js";
 import type { LinkEnds } from "./linked-socket.js";
 import { redisConnector, type RedisConnectorClass } from "./redis-connector.js";
 
-/** Addresses whose names are remembered; nodes that moved leave old ones behind. */
+/** Maximum remembered addresses. Nodes that move leave stale ones behind. */
 const MAX_REMEMBERED = 1_024;
 
 /**
- * "messages" is for Raft, which loses and repeats whole messages by itself; "calls" for everything
- * else, which TCP sends again where it is lost.
+ * "messages" is Raft traffic, in which whole messages are dropped or duplicated. "calls" is all other traffic,
+ * which TCP would retransmit.
  */
 export type Traffic = "messages" | "calls";
 
 export class OwnLinks {
-  /** Whom an address belongs to stays known when the registry forgets it. */
+  /** Remembers the peer at each address after the registry forgets it. */
   readonly #names = new Map<string, string>();
 
   constructor(
@@ -25,8 +25,8 @@ export class OwnLinks {
   ) {}
 
   /**
-   * Credentials of channels that pass the links.
-   * @param nameOf the peer at an address, as far as is known now
+   * Returns credentials for channels that go through the links.
+   * @param nameOf returns the peer at an address, if currently known
    */
   credentials(
     traffic: Traffic,
@@ -43,12 +43,12 @@ export class OwnLinks {
     return redisConnector(this.#endsTo(REDIS_PEER, "calls"));
   }
 
-  /** Whether what is sent to a peer passes otherwise than at once and whole. */
+  /** Whether traffic to a peer is impaired. */
   isImpaired(to: string): boolean {
     return !this.table.direction(this.self, to).isFree;
   }
 
-  /** What arrives of messages to a peer; the same list where all does, once. */
+  /** Applies loss and duplication to messages for a peer. Returns the same array if the rule has neither. */
   surviving<T>(to: string, messages: readonly T[]): readonly T[] {
     return this.table.direction(this.self, to).surviving(messages);
   }

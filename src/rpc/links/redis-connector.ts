@@ -1,11 +1,11 @@
-// Puts a link under the connections to Redis: a connector for ioredis that dials through it. Where
-// sentinels say which server that is, they are asked past the link.
+// An ioredis connector that injects link faults into Redis connections. Connections to sentinels bypass the
+// link.
 import { AbstractConnector, SentinelConnector } from "ioredis";
 import { connect as connectTcp, type Socket } from "node:net";
 import { connect as connectTls, type ConnectionOptions } from "node:tls";
 import { asSocket, LinkedSocket, type LinkEnds } from "./linked-socket.js";
 
-/** What ioredis hands a connector of its options. */
+/** The options that ioredis passes to a connector. */
 interface RedisTarget {
   readonly host?: string;
   readonly port?: number;
@@ -40,7 +40,7 @@ export function redisConnector(ends: LinkEnds): RedisConnectorClass {
       return this.stream;
     }
 
-    /** A server that is no primary is none to talk to. */
+    /** With sentinels, rejects a server that is not the primary. */
     override check(info: Parameters<SentinelConnector["check"]>[0]): boolean {
       return this.#sentinels?.check(info) ?? true;
     }
@@ -54,7 +54,7 @@ export function redisConnector(ends: LinkEnds): RedisConnectorClass {
       if (this.#sentinels !== undefined) {
         const found = await this.#sentinels.connect(emitter);
         const linked = LinkedSocket.dial(() => found, ends);
-        // With TLS the client waits for that, not for the connection.
+        // With TLS, ioredis waits for this event instead of "connect".
         found.once("secureConnect", () => linked.emit("secureConnect"));
         return asSocket(linked);
       }

@@ -1,29 +1,29 @@
-// What the failure of a call tells of its work: surely not done, perhaps done, or refused. Told here
-// for everyone who calls a node, since whoever tells it otherwise does work twice or gives it up.
+// Classifies a failed call as certainly not executed, possibly executed, or rejected. All callers share this
+// logic, because a wrong classification duplicates or drops work.
 import { type ServiceError, status } from "@grpc/grpc-js";
 
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../contract/errors.js";
 import { INTERNAL_CODE, isServiceError, problemFrom, problemOf } from "./status.js";
 
-/** What a second run would do: nothing, of a read, or what the first did, of a call with an identity. */
+/** The effect of repeating a call: "none" for a read, "same" for an idempotent write. */
 export type RepeatEffect = "none" | "same";
 
-/** How a try failed. */
+/** How an attempt failed. */
 export type CallFailure =
   /**
-   * Surely not done: never sent, or refused by a node that does not lead, found no leader or is another one. `problem`
-   * is what that node said; undefined where none was reached.
+   * Certainly not executed. The call was never sent, or the node was not the leader, found no leader or was the
+   * wrong node. `problem` is undefined if no node was reached.
    */
   | { readonly kind: "not-done"; readonly problem: Problem | undefined; readonly error: unknown }
-  /** Done or not: the answer did not come. */
+  /** Possibly executed. The response was lost. */
   | { readonly kind: "lost"; readonly error: unknown }
   | { readonly kind: "refused"; readonly problem: Problem; readonly error: unknown };
 
 export type CallOutcome<Response> =
   { readonly kind: "answered"; readonly response: Response } | CallFailure;
 
-/** @param error what a node's operation threw, or what a call to a node ended with */
+/** @param error the error from a node's operation or from a call to a node */
 export function failureOf(error: unknown): CallFailure {
   const problem = error instanceof QueueError ? problemFrom(error) : problemOf(error);
   if (problem !== undefined) return rejectionOf(problem, error);
@@ -37,8 +37,8 @@ export function failureOf(error: unknown): CallFailure {
     };
   }
   switch (error.code) {
-    // What gRPC itself, or a proxy, says when the answer did not come; and what a node says with a
-    // Problem that this version cannot read: an ABORTED is its "outcome_unknown".
+    // gRPC or a proxy reports these if the response was lost. They also cover a Problem that this version
+    // cannot decode, such as "outcome_unknown" (ABORTED).
     case status.UNAVAILABLE:
     case status.DEADLINE_EXCEEDED:
     case status.CANCELLED:
@@ -61,14 +61,14 @@ export function failureOf(error: unknown): CallFailure {
 }
 
 /**
- * Whether a refusal says nothing of an earlier try whose answer was lost: it tells of the moment, such
- * as "overloaded", and not of the request, which would have been refused the first time as well.
+ * Whether a rejection is transient, such as "overloaded". A transient rejection says nothing about an earlier
+ * attempt whose response was lost. An invalid request would have been rejected then too.
  */
 export function isOfTheMoment({ httpStatus }: Problem): boolean {
   return httpStatus >= 500 || httpStatus === 429;
 }
 
-/** No connection could be made. */
+/** Whether no connection could be made. */
 export function isOutOfReach(outcome: CallOutcome<unknown>): boolean {
   return outcome.kind === "not-done" && outcome.problem === undefined;
 }
@@ -82,7 +82,7 @@ export const PROXY_LIMIT_HINT =
 
 export const TLS_HINT = "if the mesh uses TLS, set the tls option";
 
-/** Why a call failed, in words for a log or an operator: the node's own where it gave any. */
+/** Describes why a call failed, for logs and operators. Prefers the node's own message. */
 export function reasonOf(error: unknown): string {
   if (!isServiceError(error)) return error instanceof Error ? error.message : String(error);
   return problemOf(error)?.message ?? error.details.replace(EMPTY_DETAILS, "");
@@ -101,7 +101,7 @@ function rejectionOf(problem: Problem, error: unknown): CallFailure {
   }
 }
 
-/** A status that no node of this version sends: its text is for the log, not for the client. */
+/** A status that no node of this version sends. Its text goes to the log, not to the client. */
 function unexpected(error: ServiceError): Problem {
   const message = `the node returned gRPC status ${status[error.code]}`;
   return {

@@ -17,12 +17,12 @@ import { statusOf } from "./status.js";
 
 const MAX_STREAM_BYTES = 1_000_000;
 const MAX_STREAM_AGE_MS = 5_000;
-/** An open stream keeps the process alive, so a script that is done must not wait longer. */
+/** An open stream keeps the process alive, so this limits how long a finished script waits to exit. */
 const IDLE_MS = 500;
 /** A node sends an empty response this often. A proxy answers HTTP/2 pings for a frozen node. */
 export const HEARTBEAT_MS = 1_000;
 const MISSED_HEARTBEATS = 3;
-/** The details of the error of a call on a stream that has missed them. */
+/** The error details of calls on a stream that missed its heartbeats. */
 export const SILENT_STREAM = "the node stopped responding";
 /** The last part of a call's time is for the commit and the response, not for waiting to start. */
 export const RESPONSE_GRACE_MS = 10_000;
@@ -106,14 +106,14 @@ class OpenStream<Response> {
   readonly #openedAtMs = performance.now();
   readonly #idle = setTimeout(() => this.retire(), IDLE_MS).unref();
   #sentBytes = 0;
-  /** What has been sent since no call was pending. */
+  /** Bytes sent since the last time that no call was pending. */
   #pendingBytes = 0;
   #silentMs = 0;
   #isRetired = false;
 
   constructor(call: ClientDuplexStream<Buffer, CarriedResponse<Response>>, slackMs: () => number) {
     this.#call = call;
-    // Counting ticks leaves out the stalls of this process.
+    // Counts ticks instead of elapsed time, to exclude stalls of this process.
     const watch = setInterval(() => this.#checkSilence(slackMs()), HEARTBEAT_MS).unref();
     call.on("status", () => clearInterval(watch));
     let wasAccepted = false;

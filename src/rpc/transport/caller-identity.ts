@@ -1,6 +1,6 @@
-// Who calls whom, in the metadata of each call between nodes and from the gateway: a call that reached
-// another mesh or another node by an address that is another's now is refused, not answered wrongly.
-// A call that says nothing of that, such as one of grpcurl, is anybody's.
+// Identifies the caller and the intended receiver in the metadata of calls from nodes and gateways. If an
+// address has been reused by another mesh or node, the call is rejected. Calls without this metadata, such as
+// grpcurl's, are not checked.
 import {
   InterceptingCall,
   type Interceptor,
@@ -18,24 +18,24 @@ const RECEIVER_KEY = "taskmesh-receiver";
 const RECEIVER_INCARNATION_KEY = "taskmesh-receiver-incarnation";
 /** "<node id> <incarnation>". */
 const SENDER_KEY = "taskmesh-sender";
-/** In a refusal: the mesh that has taken the place of the caller's. */
+/** Sent with a rejection: the mesh that replaced the caller's. */
 const SUCCESSOR_KEY = "taskmesh-successor";
-/** Callers that were told apart and logged; past it all of them may be logged again. */
+/** Maximum distinct rejection reasons remembered as logged. Above it, all may be logged again. */
 const MAX_LOGGED = 256;
 
-/** A node or a gateway, as its calls introduce it. */
+/** The identity that a node or gateway sends with its calls. */
 export interface Caller {
   /** Name of its mesh. */
   readonly mesh: string;
-  /** Undefined while it does not know; asked with each call. */
+  /** Evaluated for each call. Undefined while the ID is unknown. */
   readonly meshId: () => string | undefined;
-  /** The member that calls, and which log stands for it; undefined of a gateway, and of who is none yet. */
+  /** The calling member and its incarnation. Undefined for a gateway or a node that is not yet a member. */
   readonly node?: CallingNode | undefined;
 }
 
 export interface CallingNode {
   readonly nodeId: string;
-  /** Tells its log from those that stood for its name before: a later one has a higher number. */
+  /** Distinguishes this node's log from earlier logs with the same node ID. Later ones have higher numbers. */
   readonly incarnation: number;
 }
 
@@ -44,18 +44,18 @@ export interface Receiver {
   readonly mesh: string;
   readonly meshId: string;
   readonly nodeId: string;
-  /** Of its own log, see CallingNode. */
+  /** The incarnation of its own log. See CallingNode. */
   readonly incarnation: number;
-  /** Whether another log stands for the caller's name by now. */
+  /** Whether a later incarnation has replaced the caller. */
   readonly isReplaced: (caller: CallingNode) => boolean;
-  /** Meshes that this one has taken the place of after a disaster. */
+  /** Meshes that this one replaced in disaster recovery. */
   readonly supersedes: readonly string[];
 }
 
 /**
- * For the channels of a caller.
- * @param receiver the node that is meant, where that is known
- * @param incarnation of the log that is meant, asked with each call; default any
+ * Creates an interceptor that adds the caller's identity to each call.
+ * @param receiver the intended node, if known
+ * @param incarnation returns the intended incarnation for each call. Default: any.
  */
 export function introducing(
   caller: Caller,
@@ -81,17 +81,17 @@ export function introducing(
     });
 }
 
-/** Whether a gateway or a node calls, not a client. */
+/** Whether the call is from a gateway or node rather than a client. */
 export function isOfMesh(metadata: Metadata): boolean {
   return metadata.get(MESH_KEY).length > 0;
 }
 
-/** Id of the node that a call says it comes from. */
+/** The node ID that a call claims to come from. */
 export function claimedSender(metadata: Metadata): string | undefined {
   return senderOf(metadata)?.nodeId;
 }
 
-/** As `introducing`, for options that want a list; empty where nobody introduces himself. */
+/** Like `introducing`, but returns a list, which is empty without a caller. */
 export function introducedTo(
   caller: Caller | undefined,
   receiver: string | undefined,
@@ -100,14 +100,14 @@ export function introducedTo(
   return caller === undefined ? [] : [introducing(caller, receiver, incarnation)];
 }
 
-/** The mesh that has taken the place of the caller's, where its call was refused for that. */
+/** The mesh that replaced the caller's, if the call was rejected for that reason. */
 export function successorIn(error: unknown): string | undefined {
   if (!isServiceError(error)) return undefined;
   const [value] = error.metadata.get(SUCCESSOR_KEY);
   return typeof value === "string" ? decoded(value) : undefined;
 }
 
-/** The service with each call refused that is not meant for `receiver`. */
+/** Wraps a service to reject calls that are not meant for `receiver`. */
 export function forReceiver(
   service: ServedService,
   receiver: Receiver,
@@ -151,7 +151,7 @@ interface Call {
 
 type Handler = (call: Call, answer?: (status: StatusObject) => void) => void;
 
-/** Why a call is not for this node; undefined where it is, or says nothing of it. */
+/** Returns why a call is not for this node. Undefined if it is, or if it names no receiver. */
 function misdirected(metadata: Metadata, receiver: Receiver): string | undefined {
   const { mesh, meshId, nodeId } = receiver;
   const isAnother = (key: string, own: string): string | undefined => {
@@ -200,10 +200,13 @@ function decoded(value: string): string {
   }
 }
 
-/** What a gateway says of its caller; believed of gateways alone. */
+/** Identifies the client that a gateway calls for. Trusted only from gateways. */
 export const CALLER_KEY = "taskmesh-caller";
 
-/** Of the calls of a gateway: each says whose it is. @param caller as `callerText` writes it */
+/**
+ * Creates an interceptor that marks a gateway's calls with its client's identity.
+ * @param caller as formatted by `callerText`
+ */
 export function callingFor(caller: string): Interceptor {
   return (options, nextCall) =>
     new InterceptingCall(nextCall(options), {

@@ -1,4 +1,4 @@
-// Connections to other nodes for forwarded calls: one channel per address, a bounded number of them.
+// A bounded pool of connections to other nodes for forwarded calls, with one channel per address.
 import {
   type ChannelCredentials,
   type ClientOptions,
@@ -28,7 +28,7 @@ import { CallStream } from "./call-stream.js";
 import { callingFor, type Caller, introducing } from "./caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "./channel-options.js";
 
-/** Only leaders are called, so past leaders are all that is kept beyond one. */
+/** Only leaders are called, so all entries but one are former leaders. */
 export const MAX_POOLED_PEERS = 8;
 
 /** The services of one other node. */
@@ -49,11 +49,11 @@ export interface PeerClients {
 export interface ClientPoolOptions {
   /** A function is called for each new connection. Default: no TLS. */
   readonly credentials?: ChannelCredentials | (() => ChannelCredentials | undefined) | undefined;
-  /** Past it the connection that was not used for longest is closed. Default `MAX_POOLED_PEERS`. */
+  /** Above this limit, the least recently used connection is closed. Default `MAX_POOLED_PEERS`. */
   readonly maxPeers?: number;
-  /** While calls are under way a peer is asked so often whether it lives; default: as `NODE_CHANNEL_OPTIONS`. */
+  /** Keepalive ping interval while calls are in flight. Defaults to that of `NODE_CHANNEL_OPTIONS`. */
   readonly pingEveryMs?: number;
-  /** Who calls, told with each call. Default: nobody in particular, such as a client. */
+  /** The identity sent with each call. Default: none, as for a client. */
   readonly caller?: Caller | undefined;
 }
 
@@ -67,7 +67,7 @@ const LATE_CHANNEL_MS = 10_000;
 
 export class ClientPool implements PeerPool {
   readonly #maxPeers: number;
-  /** In the order of use, the longest unused first. */
+  /** Least recently used first. */
   readonly #peers = new Map<string, PeerClients>();
   readonly #given: ClientPoolOptions["credentials"];
   readonly #insecure = credentials.createInsecure();
@@ -88,8 +88,8 @@ export class ClientPool implements PeerPool {
   }
 
   /**
-   * The clients of the node at an address, which share one channel; opened when first asked for.
-   * The peer that was not asked for longest is closed past the bound.
+   * Returns the clients for the node at an address. They share one channel, opened on first use. Above the
+   * limit, the least recently used peer is closed.
    */
   at(address: string): PeerClients {
     const peer = this.#peers.get(address) ?? this.#open(address);
@@ -104,8 +104,8 @@ export class ClientPool implements PeerPool {
   }
 
   /**
-   * The same connections, for calls that are made for somebody else: each says for whom.
-   * @param caller as `callerText` writes it
+   * Returns a view of the same connections whose calls are made on behalf of another caller.
+   * @param caller as formatted by `callerText`
    */
   callingFor(caller: string): PeerPool {
     const interceptors = [...this.#interceptors, callingFor(caller)];
@@ -120,7 +120,7 @@ export class ClientPool implements PeerPool {
     };
   }
 
-  /** Closes every channel; calls under way go on to their end. */
+  /** Closes every channel. Calls in flight run to completion. */
   close(): void {
     this.#isClosed = true;
     for (const peer of this.#peers.values()) closePeer(peer);
@@ -168,8 +168,8 @@ function closePeer({ tasks, submissions, steps }: PeerClients): void {
 }
 
 /**
- * True once the peer is connected, false where it cannot be reached by `deadlineMs`. Asked before a
- * call is sent, so that a call that fails for want of a connection is known not to have arrived.
+ * Resolves to true once the peer is connected, or false if it cannot be reached by `deadlineMs`. Call it before
+ * sending, so that a connection failure proves that the call did not arrive.
  */
 export async function isConnected(
   peer: { readonly tasks: Pick<TaskServiceClient, "getChannel"> },
@@ -185,12 +185,12 @@ export async function isConnected(
       case connectivityState.SHUTDOWN:
         return false;
       case connectivityState.TRANSIENT_FAILURE:
-        // A failure of this very moment is an answer; an old one is worth waiting for a new try.
+        // A fresh failure is final. After an older one, wait for a new attempt.
         if (triedToConnect) return false;
         break;
       case connectivityState.IDLE:
       case connectivityState.CONNECTING:
-        // A try may fail so soon that it is never seen under way.
+        // An attempt may fail too quickly for CONNECTING to be observed.
         triedToConnect = true;
         break;
     }
@@ -203,21 +203,22 @@ export async function isConnected(
   }
 }
 
-// A unary call is over for its caller as soon as the answer is there. The status that follows comes in a packet of
-// its own, some turns of the node's event loop later, and says nothing new: a node answers only what it has done.
 
-/** For the channels of who waits for answers. */
+/**
+ * Completes a unary call as soon as its response arrives. The status follows in a separate packet, several
+ * event loop iterations later. It adds nothing, because a node responds only after doing the work.
+ */
 const takingResponsesAtOnce: Interceptor = (options, nextCall) => {
   const call = nextCall(options);
   if (options.method_definition.responseStream) return new InterceptingCall(call);
   return new InterceptingCall(call, {
     start: (metadata, listener, next) => {
       next(metadata, {
-        // Null stands for an answer that did not come.
+        // Null means that no response arrived.
         onReceiveMessage: (message: unknown, goOn) => {
           goOn(message);
           if (message === null) return;
-          // The one that is sent comes second, and is let go.
+          // The real status arrives later and is ignored.
           listener.onReceiveStatus({ code: status.OK, details: "OK", metadata: new Metadata() });
         },
       });

@@ -1,7 +1,7 @@
-// Errors of the gRPC edge itself, as opposed to the refusals of the queue (src/contract/errors.ts).
+// Errors of the gRPC transport, as opposed to queue errors (src/contract/errors.ts).
 import { joinHostPort } from "../../contract/input/host-port.js";
 
-/** Thrown at start where another process listens on the address. */
+/** Thrown at startup if another process is listening on the address. */
 export class PortTaken extends Error {
   override readonly name = "PortTaken";
 
@@ -14,7 +14,7 @@ export class PortTaken extends Error {
   }
 }
 
-/** Thrown at start where the address cannot be listened on for another reason. */
+/** Thrown at startup if the address cannot be bound for any other reason. */
 export class BindFailed extends Error {
   override readonly name = "BindFailed";
 
@@ -28,7 +28,7 @@ export class BindFailed extends Error {
   }
 }
 
-/** Thrown for a message of Raft that no node of this version sends; its sender is told why. */
+/** Thrown for a Raft message that no node of this version sends. The reason is returned to the sender. */
 export class MalformedRaftMessage extends Error {
   override readonly name = "MalformedRaftMessage";
 }

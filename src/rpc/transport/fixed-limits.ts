@@ -1,4 +1,4 @@
-// Bounds of what the gRPC edge takes in and waits for, in one place.
+// Size limits and timeouts of the gRPC transport.
 
 /** Largest message of any call: a batch of 10,000 submissions, with room to spare. */
 export const MAX_MESSAGE_BYTES = 64 * 1_048_576;
@@ -10,38 +10,40 @@ export const MAX_MESSAGE_BYTES = 64 * 1_048_576;
 export const FLOW_WINDOW_BYTES = 512 * 1_024;
 /** Timeouts allow for large messages at this rate, 256 kbit/s. */
 export const SLOWEST_BYTES_PER_MS = 32;
-/** Largest message of a worker's stream: reports, each with a result of up to 1 MiB. */
+/** Largest message on a worker's stream. It holds reports with results of up to 1 MiB each. */
 export const MAX_ATTACH_MESSAGE_BYTES = 32 * 1_048_576;
 /**
- * Largest message of an external worker's stream, either way: what gRPC takes in any language where nobody
- * says otherwise. A result of 1 MiB fits.
+ * Largest message on an external worker's stream, in either direction. This is gRPC's default in every
+ * language, and it fits a result of 1 MiB.
  */
 export const MAX_WORK_MESSAGE_BYTES = 4 * 1_048_576;
-/** Largest question to server reflection: names of files and types. */
+/** Largest server reflection request, which holds only file and type names. */
 export const MAX_REFLECTION_REQUEST_BYTES = 64 * 1_024;
-/** Submissions of one call. */
+/** Maximum submissions per call. */
 export const MAX_SUBMIT_ITEMS = 10_000;
-/** How often a call may be handed on from node to node. */
+/** Maximum times that a call is forwarded between nodes. */
 export const MAX_FORWARD_HOPS = 2;
-/** How often a call whose answer was lost is sent again. */
+/** Maximum resends of a call whose response was lost. */
 export const MAX_RESENDS = 2;
-/** How long a node that was handed a call waits to lead itself, or to learn who does. */
+/** How long a node that receives a forwarded call waits to become leader or to learn of one. */
 export const FORWARDED_LEADER_WAIT_MS = 500;
-/** Calls to the leader under way or waiting for one; past it a call is refused as overloaded. */
+/** Maximum calls in flight to the leader or waiting for one. Further calls are rejected as overloaded. */
 export const MAX_LEADER_CALLS = 10_000;
-/** How long a call waits for a leader, within its share of the time that the caller gives. */
+/** How long a call waits for a leader, capped at its share of the caller's timeout. */
 export const DEFAULT_LEADER_WAIT_MS = 2_000;
-/** The rest is for the answer that there is none: a caller that misses it cannot know that nothing was done. */
+/**
+ * The remaining time is for the "no leader" response. Without it, the caller cannot know that nothing was done.
+ */
 export const LEADER_WAIT_SHARE = 0.75;
 /** Deadline of a forwarded call whose caller set none. */
 export const DEFAULT_CALL_TIMEOUT_MS = 30_000;
-/** How long a connection is tried to a node that has to be told of a rule of its links. */
+/** Connect timeout when sending a link rule to a node. */
 export const LINK_CONNECT_MS = 1_000;
-/** Nodes that are told of a rule at a time. */
+/** Maximum nodes that a link rule is sent to at a time. */
 export const MAX_LINK_PEERS = 64;
-/** Deadline of such a call. */
+/** Timeout of a link rule call. */
 export const LINK_CALL_MS = 2_000;
-/** How long a stopping server waits for calls under way. */
+/** How long a stopping server waits for calls in flight. */
 export const DEFAULT_SHUTDOWN_GRACE_MS = 5_000;
-/** A watcher that does not read for this long is cut off; it may go on from where it was. */
+/** A watcher that does not read for this long is disconnected. It can resume from its position. */
 export const WATCH_STALL_MS = 60_000;

@@ -1,7 +1,6 @@
 /**
- * Whether a signal is aborted, read through a call: TypeScript would take the property for
- * unchanged since the last look, though it changes while something is awaited or a generator is
- * suspended.
+ * Reads `signal.aborted` through a call. TypeScript would otherwise keep its narrowed type across an await or a
+ * yield, although it can change.
  */
 export function isAborted(signal: AbortSignal): boolean {
   return signal.aborted;

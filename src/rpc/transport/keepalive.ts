@@ -48,7 +48,7 @@ function closeIfSilent(session: Http2Session, socket: Socket): void {
       const sendingBytes = Math.min(FLOW_WINDOW_BYTES, socket.bytesWritten - deliveredBytes);
       if (silentMs > sendingBytes / SLOWEST_BYTES_PER_MS) socket.destroy();
     };
-    // After a stall of this process, the socket is read before the peer is blamed.
+    // After a stall of this process, read the socket before concluding that the peer is silent.
     const timer = setInterval(() => setImmediate(check), SILENCE_MS).unref();
     return ping((...result) => {
       clearInterval(timer);

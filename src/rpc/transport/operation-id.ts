@@ -1,26 +1,28 @@
-// Gives a call that changes something its identity, where whoever sent it gave none: however often it is
-// sent from here on, it takes effect once.
+// Assigns an operation ID to a write that has none, so that it takes effect once however often it is resent.
 import { createHash, randomUUID } from "node:crypto";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 
-/** How long a call may be on its way, milliseconds of log time: far longer than it is sent again. */
+/** How long an operation stays valid, in milliseconds of log time. Much longer than any retry period. */
 export const OPERATION_LIFETIME_MS = 2 * 60_000;
 
-/** The identity of a call that begins now; one of its own by default. @param nowMs log time, as far as is known */
+/**
+ * Creates the operation for a call that starts now, with a random ID by default.
+ * @param nowMs the best estimate of log time
+ */
 export function newOperation(nowMs: number, id: string = randomUUID()): Operation {
   return { id, expiresAtMs: nowMs + OPERATION_LIFETIME_MS, fingerprint: "" };
 }
 
-/** What a call asks for, by which another one under the same id is told from it. */
+/** The parts of a method used to fingerprint a request, which detects reuse of an operation ID. */
 export interface Asked<Request> {
-  /** Of the method, as in the .proto file. */
+  /** The method's path, as in the .proto file. */
   readonly path: string;
   readonly requestSerialize: (request: Request) => Buffer;
 }
 
 /**
- * The request under an operation. One that does not say what it stands for stands for the method and the whole
- * request, at every node alike.
+ * Attaches an operation to a request. A missing fingerprint is derived from the method and the whole request,
+ * identically on every node.
  */
 export function identified<Request extends { readonly operation?: Operation | undefined }>(
   request: Request,

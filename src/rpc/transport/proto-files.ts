@@ -1,4 +1,4 @@
-// The .proto files of the mesh as they were compiled, comments included.
+// Loads the mesh's compiled .proto files, including their comments.
 import {
   createFileRegistry,
   type DescEnum,
@@ -21,7 +21,7 @@ export function loadProtoFiles(): FileRegistry {
 
 type Documented = DescService | DescMethod | DescMessage | DescField | DescEnum | DescEnumValue;
 
-/** What stands before each declaration of a file, and before `package`: one paragraph of text. */
+/** The leading comment of each declaration in a file and of its `package`, joined into one paragraph. */
 export function commentsOf(file: DescFile): ReadonlyMap<Documented | DescFile, string> {
   const locations = file.proto.sourceCodeInfo?.location ?? [];
   const byPath = new Map(
@@ -30,7 +30,7 @@ export function commentsOf(file: DescFile): ReadonlyMap<Documented | DescFile, s
       leadingComments.trim().replace(/\s*\n\s*/g, " "),
     ]),
   );
-  // The numbers are those of the fields of descriptor.proto: see SourceCodeInfo there.
+  // The numbers are field numbers in descriptor.proto. See SourceCodeInfo there.
   const declared: (readonly [Documented | DescFile, string])[] = [
     [file, "2"],
     ...file.services.flatMap((service, at) => [

@@ -1,16 +1,16 @@
-// The one place where a refusal becomes a gRPC status, and a status a refusal again. A status carries
-// the Problem as binary metadata, so that nothing is lost between node, gateway and CLI.
+// Converts between queue errors and gRPC statuses. A status carries the Problem as binary metadata, so that no
+// detail is lost between node, gateway and CLI.
 import { Metadata, type ServiceError, type StatusObject, status } from "@grpc/grpc-js";
 import { QueueError, type QueueErrorCode } from "../../contract/errors.js";
 import { Problem } from "../../gen/mesh/v1/task_service.js";
 
 /** Metadata key of the encoded Problem. */
 export const PROBLEM_METADATA_KEY = "mesh-problem-bin";
-/** Metadata key of the oldest index that can be watched from, where older ones were asked for. */
+/** Metadata key of the oldest watchable index, sent if an older one was requested. */
 export const OLDEST_INDEX_METADATA_KEY = "mesh-oldest-index";
-/** Longest message of a status: headers are bounded, and a refusal that does not fit is lost. */
+/** Maximum length of a status message. Headers are limited in size, and an error that does not fit is lost. */
 export const MAX_PROBLEM_MESSAGE_LENGTH = 1_024;
-/** Code of an error that is none of the queue's: its cause is logged and never sent. */
+/** Code for any error that is not a QueueError. Its cause is logged and never sent. */
 export const INTERNAL_CODE = "internal";
 
 interface Mapping {
@@ -22,7 +22,7 @@ const CATALOGUE: Readonly<Record<QueueErrorCode, Mapping>> = {
   invalid_field: { grpc: status.INVALID_ARGUMENT, http: 422 },
   invalid_cursor: { grpc: status.INVALID_ARGUMENT, http: 422 },
   too_many_items: { grpc: status.INVALID_ARGUMENT, http: 422 },
-  // Depends on which nodes live, not on the request alone.
+  // Depends on which nodes are alive, not only on the request.
   unknown_type: { grpc: status.FAILED_PRECONDITION, http: 422 },
   chaos_disabled: { grpc: status.PERMISSION_DENIED, http: 403 },
   unauthenticated: { grpc: status.UNAUTHENTICATED, http: 401 },
@@ -45,7 +45,7 @@ const CATALOGUE: Readonly<Record<QueueErrorCode, Mapping>> = {
   events_gone: { grpc: status.OUT_OF_RANGE, http: 410 },
   expired: { grpc: status.FAILED_PRECONDITION, http: 503 },
   key_reused: { grpc: status.INVALID_ARGUMENT, http: 422 },
-  // Not UNAVAILABLE: clients resend those by themselves, and only the caller knows how to do that.
+  // Not UNAVAILABLE, which clients retry automatically. Only the caller knows how to resend safely.
   outcome_unknown: { grpc: status.ABORTED, http: 503 },
 };
 
@@ -53,7 +53,7 @@ const INTERNAL: Mapping = { grpc: status.INTERNAL, http: 500 };
 
 const isQueueErrorCode = (code: string): code is QueueErrorCode => Object.hasOwn(CATALOGUE, code);
 
-/** Any error as a Problem; one that is no QueueError is masked. */
+/** Converts any error to a Problem. Hides the details unless it is a QueueError. */
 export function problemFrom(error: unknown): Problem {
   if (!(error instanceof QueueError)) {
     return {
@@ -75,12 +75,12 @@ export function problemFrom(error: unknown): Problem {
   };
 }
 
-/** Text that fits a header: bounded, and without half characters, which percent-encoding refuses. */
+/** Truncates text for a header and replaces unpaired surrogates, which percent-encoding rejects. */
 function headerText(text: string): string {
   return text.slice(0, MAX_PROBLEM_MESSAGE_LENGTH).replace(/[\uD800-\uDFFF]/gu, "\uFFFD");
 }
 
-/** A refused item, or an answer's problem, as the error that it was. */
+/** Converts a Problem from an item or response back to a QueueError. */
 export function queueErrorFrom(problem: Problem): QueueError | undefined {
   if (!isQueueErrorCode(problem.code)) return undefined;
   return new QueueError(problem.code, problem.message, {
@@ -90,7 +90,7 @@ export function queueErrorFrom(problem: Problem): QueueError | undefined {
   });
 }
 
-/** What a call that threw `error` ends with; an error that is masked is logged here. */
+/** The status of a call that threw `error`. Logs errors whose details are hidden from the caller. */
 export function statusFrom(error: unknown, log: EdgeLog, method: string): StatusObject {
   const problem = problemFrom(error);
   if (!(error instanceof QueueError)) log.error({ err: error, method }, "a call failed");
@@ -109,7 +109,7 @@ export function statusOf(problem: Problem): StatusObject {
   return { code: mapping.grpc, details: problem.message, metadata };
 }
 
-/** True for what a gRPC client throws or calls back with. */
+/** Whether the error came from a gRPC client. */
 export function isServiceError(error: unknown): error is ServiceError {
   return (
     error instanceof Error &&
@@ -120,7 +120,7 @@ export function isServiceError(error: unknown): error is ServiceError {
   );
 }
 
-/** The Problem that a node attached to its status; undefined where the node did not answer. */
+/** The Problem that a node attached to its status. Undefined if the node did not respond. */
 export function problemOf(error: unknown): Problem | undefined {
   return isServiceError(error) ? problemIn(error.metadata) : undefined;
 }
@@ -132,12 +132,12 @@ export function problemIn(metadata: Metadata): Problem | undefined {
   try {
     return Problem.decode(encoded);
   } catch {
-    // Encoded by a version that this one cannot read: the same as none.
+    // Treat a Problem that this version cannot decode as absent.
     return undefined;
   }
 }
 
-/** The oldest index that a node attached to its status; undefined where it did not. */
+/** The oldest index that a node attached to its status, if any. */
 export function oldestIndexOf(error: unknown): number | undefined {
   if (!isServiceError(error)) return undefined;
   const [text] = error.metadata.get(OLDEST_INDEX_METADATA_KEY);
@@ -145,7 +145,7 @@ export function oldestIndexOf(error: unknown): number | undefined {
   return Number.isSafeInteger(index) ? index : undefined;
 }
 
-// What the gRPC edge asks of a log; a pino logger is one.
+// The logging interface of the gRPC transport. A pino logger satisfies it.
 
 export interface EdgeLog {
   error(fields: object, message: string): void;

@@ -1,18 +1,18 @@
-// Ids that tasks get where they enter the mesh: ULIDs, of which one of a batch costs no more than counting on.
+// Generates task IDs. They are ULIDs, and further IDs in the same millisecond cost only an increment.
 import { randomInt } from "node:crypto";
 
 const CHARACTERS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
-/** What two characters can say. */
+/** All two-character strings. */
 const PAIRS = Array.from(
   { length: 1_024 },
   (_, pair) => CHARACTERS.charAt(pair >> 5) + CHARACTERS.charAt(pair & 31),
 );
-/** What the last six can, which are counted on. */
+/** Number of values of the last six characters, which act as a counter. */
 const TAILS = 2 ** 30;
-/** What five can. */
+/** Number of values of five characters. */
 const HALF_HEAD = 2 ** 25;
 
-/** Each call of the result returns a new ULID, greater than the one before it. */
+/** Returns a generator of strictly increasing ULIDs. */
 export function taskIds(): () => string {
   let atMs = 0;
   let head = "";

@@ -1,4 +1,4 @@
-// The one way in which a unary call to a node is made: by the gateway, by other nodes, by the CLI.
+// Makes unary calls to a node, for the gateway, other nodes and the CLI.
 import { Metadata, type ServiceError } from "@grpc/grpc-js";
 
 import { type CallOutcome, failureOf } from "./call-outcome.js";
@@ -44,7 +44,7 @@ export interface CallBounds {
   readonly metadata?: Metadata;
 }
 
-/** Sends one request. Never rejects: a call that fails, or is cancelled, answers with its status. */
+/** Sends one request. Never rejects: a failed or cancelled call resolves with its status. */
 export function callUnary<Request, Response>(
   stub: UnaryStub<Request, Response>,
   request: Request,
@@ -64,16 +64,16 @@ export function callUnary<Request, Response>(
 }
 
 export interface TryBounds {
-  /** How long a connection is waited for, within `timeoutMs`. */
+  /** Connect timeout, capped at `timeoutMs`. */
   readonly connectMs: number;
-  /** How long the answer is waited for once there is a connection. */
+  /** Response timeout, counted from when the connection is ready. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
 }
 
 /**
- * Sends one request to the node at `address` once it is connected, so that a node which is out of reach
- * is known not to have done it. Rejects only with the reason of `signal` once it is aborted.
+ * Waits for a connection and then sends one request, so that an unreachable node is known not to have executed
+ * it. Rejects only with the abort reason of `signal`.
  */
 export async function tryPeer<Request, Response>(
   { peer, address }: { readonly peer: PeerClients; readonly address: string },

@@ -1,4 +1,4 @@
-// What an application asks of the mesh: tasks submitted, awaited, found and changed.
+// The application client, which submits, awaits, finds and changes tasks.
 import { payload, type ValueOf } from "../../contract/resources/fields.js";
 import { STEP } from "../../contract/resources/step.js";
 import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
@@ -254,7 +254,11 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     return taskFrom(present(task));
   }
 
-  /** Runs a dead or cancelled task again. @throws RefusedError "not_retryable" */
+  /**
+   * Runs a dead or cancelled task again.
+   *
+   * @throws RefusedError "not_retryable"
+   */
   async retry(id: string, { dependents, ...call }: RetryOptions = {}): Promise<Task> {
     holdTo({ dependents: FLAG, ...CALL_RULES }, { dependents, ...call });
     requireText("id", id);
@@ -342,7 +346,11 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     return { created };
   }
 
-  /** Returns a task's steps, sleeps and events, oldest first. @throws RefusedError "not_found" */
+  /**
+   * Returns a task's steps, sleeps and events, oldest first.
+   *
+   * @throws RefusedError "not_found"
+   */
   async steps(id: string, call: CallOptions = {}): Promise<Step[]> {
     requireText("id", id);
     const steps: Step[] = [];

@@ -23,7 +23,7 @@ export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
     readonly timeoutMs?: number | undefined;
   };
 
-/** What they must be is said where they are read. */
+/** These options are validated by the code that reads them. */
 const ANY: Rule = [() => true, ""];
 const RULES = {
   nodes: ANY,
@@ -117,7 +117,7 @@ export interface Prepared {
   readonly directory: NodeDirectory;
 }
 
-/** Loads the credentials and the means of discovery, without using the network. */
+/** Loads the credentials and sets up discovery, without using the network. */
 export async function prepare(options: MeshPlace & Proofs): Promise<Prepared> {
   const secured = await securedBy(options);
   try {
@@ -133,7 +133,9 @@ async function meet(mesh: MeshClient, directory: NodeDirectory, limits: CallLimi
   await mesh.meet(limits);
 }
 
-/** Where nobody named a node, that is the reason; where the time was up, no node has answered. */
+/**
+ * Turns a connection failure into a "no_node" error that says whether discovery failed or no node responded.
+ */
 function whyNone(error: unknown, directory: NodeDirectory, hasTls: boolean): unknown {
   if (!(error instanceof UnavailableError)) return error;
   const { failure } = directory;

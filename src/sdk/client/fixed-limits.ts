@@ -1,22 +1,24 @@
-// Bounds of a client, in one place.
+// Client limits and timeouts.
 
-/** How long a call may take where its caller sets no bound. */
+/** Timeout of a call whose caller sets none. */
 export const DEFAULT_TIMEOUT_MS = 10_000;
-/** Of that, what is kept for the last try: it then says why nobody answered. */
+/** The part of the timeout reserved for the last attempt, so that it can report why no node responded. */
 export const LAST_TRY_MS = 2_000;
-/** Longest time of a call: what a timer of Node.js can count. */
+/** Maximum timeout, which is the limit of a Node.js timer. */
 export const MAX_TIMEOUT_MS = 2_147_483_647;
-/** Calls under way at a time, submissions and awaited results counted in; past it `overloaded`. */
+/**
+ * Maximum calls in flight, including submissions and waits for results. Further calls fail with `overloaded`.
+ */
 export const MAX_OPEN_CALLS = 50_000;
-/** Tasks of `submitMany` that are under way at a time. */
+/** Maximum tasks of `submitMany` in flight at a time. */
 export const MAX_SUBMITTED_TOGETHER = 5_000;
-/** How long one read waits for the end of a task before it is made anew. */
+/** How long one read waits for a task to finish before it is reissued. */
 export const AWAIT_MS = 20_000;
-/** Pause between reads where the nodes do not let a read wait. */
+/** Delay between reads if the nodes do not let a read wait. */
 export const POLL_MS = 250;
-/** Tasks, queues or schedules that are fetched at a time. */
+/** Page size for tasks, queues and schedules. */
 export const PAGE_ITEMS = 100;
-/** How long a gateway or the registry may take to name the nodes. */
+/** Timeout for discovering nodes through a gateway or the registry. */
 export const LOOKUP_MS = 2_000;
-/** Pause before they are asked again. */
+/** Minimum delay between lookups. */
 export const LOOKUP_PAUSE_MS = 500;

@@ -1,10 +1,10 @@
-// Addresses of nodes that are looked up somewhere: at first, and again where no node that is known answers.
+// Caches discovered node addresses. Looks them up initially, and again if no known node responds.
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import { LOOKUP_PAUSE_MS } from "./fixed-limits.js";
 
 type NodeAddresses = ReturnType<NodeDirectory["records"]>;
 
-/** Asks for the addresses once. What it rejects with says why there are none. */
+/** Performs one lookup. Rejects with the reason if it finds no nodes. */
 export type FindNodes = () => Promise<NodeAddresses>;
 
 export class FoundNodes implements NodeDirectory {
@@ -19,12 +19,12 @@ export class FoundNodes implements NodeDirectory {
     this.#find = find;
   }
 
-  /** Why the last look found none; undefined where it did. */
+  /** Why the last lookup failed. Undefined if it succeeded. */
   get failure(): string | undefined {
     return this.#failure;
   }
 
-  /** Those that were found last: kept while a look finds none. */
+  /** The addresses from the last successful lookup. */
   records(): NodeAddresses {
     return this.#known;
   }
@@ -33,7 +33,7 @@ export class FoundNodes implements NodeDirectory {
     if (performance.now() >= this.#nextAtMs) void this.look();
   }
 
-  /** Looks now, or joins the look that is under way. Where none are found, `failure` says why. */
+  /** Starts a lookup or joins the one in flight. If it finds no nodes, `failure` has the reason. */
   look(): Promise<void> {
     this.#looking ??= this.#lookOnce().finally(() => {
       this.#looking = undefined;

@@ -1,18 +1,18 @@
-// The addresses of the nodes, as a gateway names them. Nothing else goes through it.
+// Discovers node addresses through a gateway. No other calls go through it.
 import { z } from "zod";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { LOOKUP_MS } from "./fixed-limits.js";
 import type { FindNodes } from "./found-nodes.js";
 
-/** What is read of `GET /cluster`. */
+/** The fields used from `GET /cluster`. */
 const cluster = z.object({
   members: z.array(z.object({ id: z.string(), address: z.string() })).min(1),
 });
 
 /**
- * @param url of the gateway, such as `http://localhost:5000`
- * @param send asks it
+ * @param url the gateway's URL, such as `http://localhost:5000`
+ * @param send makes the HTTP request
  * @throws RefusedError "invalid_field"
  */
 export function gatewayLookup(url: unknown, send: Fetch): FindNodes {

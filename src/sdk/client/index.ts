@@ -1,4 +1,4 @@
-// What the package exports as `taskmesh/client`.
+// The `taskmesh/client` entry point.
 import { shareErrorIdentity } from "../../contract/error-identity.js";
 import {
   RefusedError,

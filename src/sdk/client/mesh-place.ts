@@ -1,5 +1,4 @@
-// Where an application says that its mesh is: at nodes that it names, or at those that a gateway or the
-// registry names.
+// Locates a mesh from a list of nodes, a gateway or the registry.
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
@@ -29,8 +28,8 @@ export type MeshPlace =
     };
 
 /**
- * What is asked where the nodes are. What one way needs is loaded where it is used.
- * @param send calls a gateway; default: with nothing to show
+ * Creates the source of node addresses. Each discovery method's modules are loaded on demand.
+ * @param send provides the fetch function for a gateway. Default: one without credentials.
  * @throws RefusedError "invalid_field"
  */
 export async function directoryOf(
@@ -51,7 +50,10 @@ export async function directoryOf(
   return { records: () => seeds, formation: undefined };
 }
 
-/** The checks that need no further module. @throws RefusedError "invalid_field" */
+/**
+ * Runs the checks that need no further module.
+ * @throws RefusedError "invalid_field"
+ */
 export function checkPlace({ nodes, gateway, registry }: MeshPlace): void {
   const given = [nodes, gateway, registry].filter((way) => way !== undefined);
   if (given.length > 1) {

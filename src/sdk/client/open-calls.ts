@@ -1,12 +1,11 @@
-// A client's calls in flight. Each finishes by its timeout, its caller's signal or close().
+// Tracks a client's calls in flight and limits their number. A call is aborted by its timeout, its caller's
+// signal or close().
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { errorFrom, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
 import { LAST_TRY_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-limits.js";
 import { holdTo, type Rules } from "../../rpc/calls/option-rules.js";
 
-// The calls of a client that are under way: each ends by its time, by the signal of its caller, or where
-// the client is closed; and there is a bound on how many there are.
 
 /** Options for a single call. */
 export interface CallOptions {
@@ -26,9 +25,9 @@ export const CALL_RULES: Rules<CallOptions> = {
 
 export class OpenCalls {
   readonly #defaultTimeoutMs: number;
-  /** Those that end by themselves. */
+  /** Calls that always have a timeout. */
   readonly #bounded = new Set<OpenCall>();
-  /** Those that may go on for as long as nobody ends them. */
+  /** Calls that may wait indefinitely. */
   readonly #waiting = new Set<OpenCall>();
   readonly #closing = new AbortController();
   readonly #signals = new SharedSignals();
@@ -41,25 +40,25 @@ export class OpenCalls {
   }
 
   /**
-   * Begins a call and ends it in time.
+   * Runs a call with a timeout.
    * @param late explains a timeout; default: whether a write may have taken effect
-   * @throws TaskmeshError, and the reason of the caller's signal
+   * @throws TaskmeshError, or the reason of the caller's signal
    */
   run<T>(options: CallOptions, call: (open: OpenCall) => Promise<T>, late?: string): Promise<T> {
     return this.#within(options, this.#defaultTimeoutMs, this.#bounded, call, late);
   }
 
-  /** As `run`, and without a bound where the caller sets none. */
+  /** Like `run`, but with no default timeout. */
   wait<T>(options: CallOptions, call: (open: OpenCall) => Promise<T>, late: string): Promise<T> {
     return this.#within(options, undefined, this.#waiting, call, late);
   }
 
-  /** Aborted where the client is closed, with what its calls then end with. */
+  /** Aborted when the client closes, with the error that its calls then fail with. */
   get closing(): AbortSignal {
     return this.#closing.signal;
   }
 
-  /** Lets no call begin, ends those that wait, and resolves once the others have come to their end. */
+  /** Rejects new calls, aborts waiting calls, and resolves once the others have finished. */
   async close(): Promise<void> {
     this.#closing.abort(new TaskmeshError("closed", "the client is closed"));
     for (const call of this.#waiting) call.abort(this.#closing.signal.reason);
@@ -117,7 +116,7 @@ export class OpenCalls {
   }
 }
 
-/** How long new tries of a call are begun, in milliseconds: the last one is left time to answer. */
+/** How long new attempts may start, in milliseconds. Leaves the last attempt time to complete. */
 export function retryTimeOf(timeoutMs: number): number {
   return timeoutMs - Math.min(LAST_TRY_MS, timeoutMs / 2);
 }
@@ -126,8 +125,8 @@ function timedOut(timeoutMs: number, late: string): UnavailableError {
   return new UnavailableError("timed_out", `no response within ${timeoutMs} ms: ${late}`);
 }
 
-// One call that is under way, and what ends it before its answer. It makes an AbortSignal only where one is
-// asked for: a submission needs none, and with a signal and a listener each took 16 µs here in place of 2.
+// One call in flight, which can be aborted. It creates an AbortSignal only on demand. A submission needs none,
+// and a signal with a listener raised its measured cost from 2 µs to 16 µs.
 
 export class OpenCall {
   #isAborted = false;
@@ -138,7 +137,7 @@ export class OpenCall {
   readonly #retryForMs: number;
   readonly #onAbort: (reason: unknown) => void;
 
-  /** @param onAbort is told the reason, once */
+  /** @param onAbort called once with the reason */
   constructor(retryForMs: number, onAbort: (reason: unknown) => void) {
     this.#retryForMs = retryForMs;
     this.#onAbort = onAbort;
@@ -152,7 +151,7 @@ export class OpenCall {
     return this.#reason;
   }
 
-  /** What those are held to who answer the call. */
+  /** The limits to pass to the code that makes the call. */
   get limits(): CallLimits & { readonly signal: AbortSignal; readonly retryForMs: number } {
     this.#controller ??= new AbortController();
     if (this.#isAborted) this.#controller.abort(this.#reason);
@@ -179,8 +178,8 @@ export class OpenCall {
   }
 }
 
-// Signals that many calls share, such as that of one request of an application: each has one listener here,
-// since thousands at one signal are slow to take away again, and Node.js warns of more than ten.
+// Keeps one listener on a signal that many calls share, such as that of an application request. Removing
+// thousands of listeners is slow, and Node.js warns above ten.
 
 interface Shared {
   readonly calls: Set<OpenCall>;
@@ -190,7 +189,7 @@ interface Shared {
 export class SharedSignals {
   readonly #shared = new Map<AbortSignal, Shared>();
 
-  /** From now on `call` is aborted where `signal` is, with its reason. */
+  /** Aborts `call` when `signal` aborts, with the same reason. */
   join(signal: AbortSignal, call: OpenCall): void {
     const known = this.#shared.get(signal);
     if (known !== undefined) {
@@ -205,7 +204,7 @@ export class SharedSignals {
     this.#shared.set(signal, { calls, listener });
   }
 
-  /** The call has ended. */
+  /** Unregisters a finished call. */
   leave(signal: AbortSignal, call: OpenCall): void {
     const shared = this.#shared.get(signal);
     shared?.calls.delete(call);

@@ -1,12 +1,12 @@
-// Goes through what nodes list page by page, as one list.
+// Iterates over a paginated listing as one sequence.
 
 export interface Page<Item> {
   readonly items: readonly Item[];
-  /** Where the next page begins; empty: this was the last one. */
+  /** Cursor of the next page. Empty on the last page. */
   readonly next: string;
 }
 
-/** Every item, in order. A page is fetched when its first item is asked for. */
+/** Yields every item in order. Pages are fetched on demand. */
 export async function* itemsOf<Item>(
   fetchPage: (from: string) => Promise<Page<Item>>,
 ): AsyncGenerator<Item, void, void> {

@@ -1,4 +1,4 @@
-// Named queues as a client sees them and sets them. A queue need not be created: it is there once it is named.
+// The client API for reading and configuring named queues. Queues are created implicitly on first use.
 import { QUEUE, wireLimits } from "../../contract/resources/queue.js";
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";

@@ -1,5 +1,5 @@
-// The addresses of the nodes, as they stand in the registry in Redis. It is read and left: an application
-// keeps no connection to Redis.
+// Discovers node addresses from the registry in Redis. It disconnects after each read, so an application keeps
+// no Redis connection.
 import { setTimeout as pause } from "node:timers/promises";
 import { redis as redisSection } from "../../platform/config/redis-schema.js";
 import { Registry } from "../../platform/discovery/registry.js";

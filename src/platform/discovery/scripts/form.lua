@@ -1,18 +1,24 @@
--- Forms a mesh of nodes without Raft state, or tells why not yet. One atomic decision: of any
--- number of callers one forms, the others read what it formed.
+-- Bootstraps a mesh from nodes without Raft state, or reports why it cannot yet. The decision is atomic: one
+-- caller bootstraps and the others read its result.
 --
--- A registry that was wiped looks like a new one until the living nodes have written themselves
--- into it again; hence the time that must pass since the first call found it.
+-- A wiped registry looks new until the live nodes re-register, so a settle time must pass after the first call.
 --
--- KEYS[1] index of ids          KEYS[2] formation record
--- KEYS[3] ids seen with state   KEYS[4] when this registry was first asked
--- ARGV[1] nodes to wait for   ARGV[2] id of the new mesh
--- ARGV[3] milliseconds that must have passed since the first call
--- ARGV[4] id of the caller   ARGV[5] channel   ARGV[6] how many of the members vote
+-- KEYS[1] index of IDs
+-- KEYS[2] formation record
+-- KEYS[3] IDs seen with state
+-- KEYS[4] time of the first call
+-- ARGV[1] number of nodes required
+-- ARGV[2] ID of the new mesh
+-- ARGV[3] settle time in milliseconds
+-- ARGV[4] ID of the caller
+-- ARGV[5] channel
+-- ARGV[6] number of voters
 --
--- Returns {"formed", formation record, 1 if the caller was seen with state else 0}
---      or {"waiting", nodes without state} or {"settling", milliseconds left}
---      or {"living", id of a node that has state and will write its formation record}.
+-- Returns one of:
+-- {"formed", formation record, 1 if the caller was seen with state else 0}
+-- {"waiting", number of nodes without state}
+-- {"settling", milliseconds left}
+-- {"living", ID of a node that has state and will write its formation record}
 local formation, stateful, since = KEYS[2], KEYS[3], KEYS[4]
 local expect, mesh, settle = tonumber(ARGV[1]), ARGV[2], tonumber(ARGV[3])
 local caller, channel, voters = ARGV[4], ARGV[5], tonumber(ARGV[6])
@@ -24,7 +30,7 @@ end
 
 allow_oom()
 local first = tonumber(redis.call('GET', since) or '')
--- One that is still to come was written before the clock of Redis was set back.
+-- A time in the future means that the Redis clock was set back.
 if not first or first > now then
   first = now
   redis.call('SET', since, string.format('%d', now))

@@ -1,17 +1,21 @@
--- Puts a node's record in place, or extends its life, unless the mesh of another log lives here: one that
--- the node's mesh has taken the place of after a disaster gives way.
--- A record that is new or differs from the last one is told to the channel.
+-- Writes or renews a node's record, unless the registry belongs to another mesh. A mesh that the node's mesh
+-- replaced in disaster recovery is overwritten. Publishes a notification if the record is new or changed.
 --
--- KEYS[1] record of the node    KEYS[2] index of ids
--- KEYS[3] formation record      KEYS[4] ids seen with Raft state
--- ARGV[1] id   ARGV[2] record   ARGV[3] life in milliseconds   ARGV[4] channel
--- ARGV[5] mesh id of its Raft state, or ""
--- ARGV[6] formation record of its mesh, written where there is none, or ""
--- ARGV[7] ids of the meshes that its mesh has taken the place of, as a JSON array
--- ARGV[8] incarnation of its log: one of the same name with a higher one has taken its place
+-- KEYS[1] node record
+-- KEYS[2] index of IDs
+-- KEYS[3] formation record
+-- KEYS[4] IDs seen with Raft state
+-- ARGV[1] ID
+-- ARGV[2] record
+-- ARGV[3] TTL in milliseconds
+-- ARGV[4] channel
+-- ARGV[5] mesh ID of the node's Raft state, or ""
+-- ARGV[6] formation record to write if none exists, or ""
+-- ARGV[7] JSON array of the IDs of the meshes that its mesh replaced
+-- ARGV[8] log incarnation; a higher one with the same ID has replaced this node
 --
--- Returns {"registered" | "mismatch", formation record or "", record that was there, where it differs, or ""},
--- or {"replaced", record of the other one, ""}.
+-- Returns {"registered" | "mismatch", formation record or "", previous record if different or ""}, or
+-- {"replaced", the other node's record, ""}.
 local node, index, formation, stateful = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local id, record, life, channel = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local mesh, own = ARGV[5], ARGV[6]

@@ -49,7 +49,7 @@ local function delete_leased(key)
   delete_copy(name_of(key))
 end
 
--- Returns the IDs of the live nodes, and their records by ID. Removes what has expired.
+-- Returns the IDs of the live nodes and their records by ID. Removes expired entries.
 local function live_nodes()
   for _, name in ipairs(redis.call('ZRANGEBYSCORE', DEADLINES, '-inf', string.format('%d', now))) do
     delete_copy(name)

@@ -1,6 +1,7 @@
--- Reads the whole registry in one step.
+-- Reads the whole registry atomically.
 --
--- KEYS[1] index of ids   KEYS[2] formation record
+-- KEYS[1] index of IDs
+-- KEYS[2] formation record
 --
 -- Returns {formation record or "", id, record, id, record, …}.
 local reply = { redis.call('GET', KEYS[2]) or '' }

@@ -1,7 +1,8 @@
--- Extends the life of a node's record without writing it again.
+-- Extends the TTL of a node's record without rewriting it.
 --
--- KEYS[1] record of the node   KEYS[2] formation record
--- ARGV[1] life in milliseconds
+-- KEYS[1] node record
+-- KEYS[2] formation record
+-- ARGV[1] TTL in milliseconds
 --
 -- Returns {record, formation record}, with nil for one that is missing or was evicted.
 local node, life = KEYS[1], ARGV[1]

@@ -1,10 +1,11 @@
--- Gives a process the turn to start under a node's name, or extends it, unless another process has it. It ends by
--- itself when it is not extended: what a crash left keeps nobody out for long.
+-- Acquires or extends the startup lock for a node ID, unless another process holds it. The lock expires, so a
+-- crash does not block other processes for long.
 --
--- KEYS[1] turn of the name
--- ARGV[1] who asks: the same after a restart   ARGV[2] life in milliseconds, 0 to give it back
+-- KEYS[1] lock key
+-- ARGV[1] caller identity, stable across restarts
+-- ARGV[2] TTL in milliseconds, or 0 to release
 --
--- Returns who has it; "" where nobody has any more.
+-- Returns the holder, or "" if the lock was released.
 local turn = KEYS[1]
 local starter, life = ARGV[1], tonumber(ARGV[2])
 

@@ -1,9 +1,12 @@
--- Takes a node's record away, if it is still the one that this process wrote.
+-- Removes a node's record if it is still the one that this process wrote.
 --
--- KEYS[1] record of the node   KEYS[2] index of ids
--- ARGV[1] id   ARGV[2] record   ARGV[3] channel
+-- KEYS[1] node record
+-- KEYS[2] index of IDs
+-- ARGV[1] ID
+-- ARGV[2] record
+-- ARGV[3] channel
 --
--- Returns 1 where it was taken away, else 0.
+-- Returns 1 if it was removed, otherwise 0.
 local node, index = KEYS[1], KEYS[2]
 local id, record, channel = ARGV[1], ARGV[2], ARGV[3]
 

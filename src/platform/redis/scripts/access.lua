@@ -1,13 +1,12 @@
--- Calls every command that the scripts and readers of taskmesh call, on keys that are there for that alone
--- and gone at the end: what the user of the connection may not call would end a script in the middle.
--- What Redis refuses for another reason, such as that it is full, is not denied. A test holds the list
--- against the scripts.
--- KEYS[1]  prefix of the mesh's keys
--- Returns  {command, why it is denied, …}
+-- Runs every command that taskmesh's scripts and readers use, on scratch keys that it then deletes. A denied
+-- command would abort a real script midway. Other errors, such as OOM, do not count as denials. A test checks
+-- the list against the scripts.
+-- KEYS[1] prefix of the mesh's keys
+-- Returns {command, reason for the denial, …}
 local at = KEYS[1] .. "access:"
 local text, list, hash, set = at .. "text", at .. "list", at .. "hash", at .. "set"
 local sorted, stream, other = at .. "sorted", at .. "stream", at .. "other"
--- As Redis 6.2, 7.0 and 7.2 say it; a command may be taken away altogether, too.
+-- The wording of Redis 6.2, 7.0 and 7.2. A command may also be disabled entirely.
 local DENIED = {
   "noperm", "the user executing the script can't", "acl failure", "unknown redis command", "unknown command",
   "undeclared key", -- Dragonfly, unless scripts may access keys that are not in KEYS
