@@ -1,4 +1,5 @@
-// compose.yaml with deploy/compose/tls.yaml laid over it: the services make certificates, and become a mesh by them alone.
+// Runs compose.yaml with the deploy/compose/tls.yaml overlay. The services generate their own certificates and
+// form a mesh with them.
 import path from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { buildCli, cliEntry } from "../cli/built-cli.js";
@@ -20,7 +21,7 @@ beforeAll(async () => {
 afterAll(() => network.remove());
 
 test(
-  "the services of compose.yaml speak TLS with certificates of their own making",
+  "the services of compose.yaml use TLS with generated certificates",
   async (context) => {
     if (missing !== "")
       context.skip(`root on Linux, with networks of its own, is missing: ${missing}`);

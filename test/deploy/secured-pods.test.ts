@@ -1,5 +1,5 @@
-// The pods of deploy/kubernetes/production with the certificates and tokens that its first lines have one make, as processes;
-// and beside them the workers of deploy/kubernetes/workers.
+// Runs the pods of deploy/kubernetes/production as processes, with the certificates and tokens that the
+// overlay's instructions create, along with the workers of deploy/kubernetes/workers.
 import { mkdirSync, mkdtempSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -15,7 +15,7 @@ const START_MS = 120_000;
 const PASSWORD = "secret";
 const NODES = ["node-0", "node-1", "node-2"];
 
-describe("the pods of production", () => {
+describe("the production pods", () => {
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-secrets-"));
   const certificates = path.join(folder, "certificates");
   const pods: Pod[] = [];
@@ -74,7 +74,7 @@ describe("the pods of production", () => {
     ) as TaskView;
 
   test(
-    "become ready by their own probes, and run a task of who has a token",
+    "pass their probes and run tasks only for callers with a token",
     async () => {
       for (const pod of pods) {
         await waitFor("it has started", () => pod.passes("startupProbe"), START_MS);
@@ -89,12 +89,12 @@ describe("the pods of production", () => {
   );
 
   test(
-    "have work done by an application's pod, which ends with SIGTERM",
+    "run tasks on an application's pod, which exits on SIGTERM",
     async () => {
       const words = new Pod({
         ...{ file: "workers/workers.yaml", name: "words", port: 0 },
         redis: { url: redis.url, password: PASSWORD },
-        // The first two are what its secret has.
+        // The first two come from the pod's secret.
         settings: {
           TASKMESH_TLS_FOLDER: certificates,
           TASKMESH_TOKEN: token,

@@ -1,4 +1,4 @@
-// The units of deploy/systemd, by systemd's own judgement.
+// Validates the units in deploy/systemd with systemd-analyze.
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { packageRoot } from "../cli/built-cli.js";
 import { runProgram } from "../support/run-program.js";
 
-test("systemd-analyze finds no fault in the units", async (context) => {
+test("systemd-analyze finds no errors in the units", async (context) => {
   if (!(await runProgram("systemd-analyze", ["--version"])).ok) {
     context.skip("systemd-analyze is missing");
   }
@@ -15,7 +15,7 @@ test("systemd-analyze finds no fault in the units", async (context) => {
     const units = readdirSync(path.join(packageRoot, "deploy/systemd")).map((name) => {
       const text = readFileSync(path.join(packageRoot, "deploy/systemd", name), "utf8");
       const unit = path.join(folder, name);
-      // It looks whether there is such a program.
+      // systemd-analyze checks that the program exists.
       writeFileSync(unit, text.replaceAll("/opt/taskmesh/", `${packageRoot}/`));
       return unit;
     });

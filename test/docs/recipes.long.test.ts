@@ -60,7 +60,7 @@ test("mail-after-commit: only the sign-up that commits gets a mail", async (cont
 });
 
 test("nestjs: the program compiles, and its job runs on the mesh", async () => {
-  // A project of its own, because the compiler writes next to the source.
+  // Use a separate project, because the compiler writes next to the source.
   const project = mkdtempSync(path.join(tmpdir(), "taskmesh-nestjs-"));
   onTestFinished(() => rmSync(project, { recursive: true }));
   const modules = path.join(project, "node_modules");

@@ -1,5 +1,5 @@
-// Every different thing once, under a number: servers' states, messages, what the checkers know. Each has
-// a hash for each renaming of the servers, so that a whole state's hash is a sum of a few numbers.
+// Interns server states, messages and checker histories as numbers. Each item has a hash for every permutation
+// of server IDs, so that a whole state's hash is a sum of a few numbers.
 import { createHash } from "node:crypto";
 import { type Caps, type Renaming, textOf } from "./copying.js";
 
@@ -8,18 +8,18 @@ export class Catalogue<Item> {
   /** 64 bits for each item and renaming, at `item * renamings + renaming`. */
   readonly low: number[] = [];
   readonly high: number[] = [];
-  /** What each is called with the servers renamed; the same for two that differ in names alone. */
+  /** The ID of each item under each renaming. Items that are equal after renaming share an ID. */
   readonly names: number[] = [];
   readonly #numbers = new Map<string, number>();
   readonly #names = new Map<string, number>();
 
   constructor(
-    /** The first one renames nobody. */
+    /** The first renaming is the identity. */
     readonly renamings: readonly Renaming[],
     readonly caps: Caps,
   ) {}
 
-  /** Number of the item; of the one that was there first, where it is the same. */
+  /** Returns the item's number. Equal items share a number. */
   numberOf(item: Item): number {
     const [same, ...renamed] = this.renamings;
     if (same === undefined) throw new Error("a catalogue needs the renaming that renames nobody");
@@ -53,7 +53,7 @@ export class Catalogue<Item> {
   }
 }
 
-/** Every renaming of these servers among themselves, the one that changes nothing first. */
+/** Returns every permutation of these server IDs, starting with the identity. */
 export function renamingsOf(ids: readonly string[]): readonly Renaming[] {
   return orders(ids).map((order) => new Map(ids.map((id, at) => [id, order[at] ?? id])));
 }

@@ -1,5 +1,5 @@
-// The simulator's invariants, taken apart: what they remember of a server belongs to that server's state,
-// the rest to the state of the whole cluster. So a step is checked once for many states that it is taken in.
+// Splits the simulator's invariant checker into per-server state and cluster-wide history, so that a step is
+// checked once for the many states in which it occurs.
 import type { Membership } from "../../src/raft/core/index.js";
 import { Invariants } from "../simulation/invariants.js";
 import type { Observed } from "../simulation/observed.js";
@@ -7,16 +7,16 @@ import { copyOf } from "./copying.js";
 import type { Observation, Server } from "./server.js";
 import { StoredLog } from "./stored-log.js";
 
-/** A server, and what the checkers remember of it. */
+/** A server and the checker's state for it. */
 export interface Watched {
   readonly server: Server;
   readonly observed: Observed | undefined;
 }
 
-/** What the checkers know beside that: entries, commits, leaders and votes of all time. */
+/** The checker's cluster-wide state: all entries, commits, leaders and votes so far. */
 export type History = Invariants;
 
-/** `Invariants` as it is compiled for the explorer. */
+/** `Invariants` with its private fields exposed, as compiled for the explorer. */
 interface Opened {
   readonly $nodes: Map<string, Observed>;
 }
@@ -26,7 +26,7 @@ const nodesOf = (invariants: Invariants): Map<string, Observed> =>
 
 export const emptyHistory = (bootstrap: Membership): History => new Invariants(bootstrap);
 
-/** Checks what was seen of `at` in a cluster of these servers. Throws a `Violation`. */
+/** Checks the observations of server `at` against the cluster. Throws a `Violation`. */
 export function check(
   history: History,
   cluster: readonly Watched[],

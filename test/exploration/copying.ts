@@ -1,8 +1,8 @@
-// Copies and compares whole states of servers and checkers, whatever classes they are made of. What
-// is compiled for the explorer has its private names open (see compile.mjs), so that nothing is missed.
+// Deep-copies and compares server and checker states of any class. The explorer's build exposes private fields
+// (see compile.mjs), so that none is missed.
 import { decodeMembership, type Entry } from "../../src/raft/core/index.js";
 
-/** Keeps prototypes, and what is one object in two places; shares functions, bytes and what is frozen. */
+/** Preserves prototypes and aliasing. Functions, byte arrays and frozen objects are shared. */
 export function copyOf<Value>(value: Value): Value {
   return copy(value, new Map()) as Value;
 }
@@ -30,17 +30,17 @@ function copy(value: unknown, copies: Map<object, object>): unknown {
   return made;
 }
 
-/** New names of servers; all others stay. */
+/** Maps server IDs to new IDs. Other strings are unchanged. */
 export type Renaming = ReadonlyMap<string, string>;
 
 /**
- * Left out, since no input is answered differently for it:
- * - `happenings`: for those who look on;
- * - `config`, `settings`, `isSlow`, `bootstrap`: the same in every state of a scope;
- * - `sequence`, `nextSequence`: writes are told apart by their order, and numbered without gaps;
- * - `reader`: the server's own disk, which is in its state anyhow;
- * - `address`: stands for the name;
- * - `dead`: slots of a log's tail that hold nothing any more, as their index 0 says.
+ * Fields excluded from comparison because they do not affect the response to any input:
+ * - `happenings`: only for observers;
+ * - `config`, `settings`, `isSlow`, `bootstrap`: constant within a scope;
+ * - `sequence`, `nextSequence`: writes are identified by their order and numbered without gaps;
+ * - `reader`: the server's own disk, which is already part of its state;
+ * - `address`: determined by the ID;
+ * - `dead`: unused slots in the log's tail, which are already marked by index 0.
  */
 const LEFT_OUT = new Set([
   "happenings",
@@ -56,15 +56,15 @@ const LEFT_OUT = new Set([
   "$bootstrap",
 ]);
 
-/** Lists of members and of their names: the order is that in which they are sent to. */
+/** Lists of members or IDs. Their order affects only the order of sending. */
 const SETS = new Set(["voters", "outgoing", "learners", "learnersNext", "incoming"]);
 
-/** Counters that mean the same from some value on. */
+/** The values above which counters no longer affect behaviour. */
 export type Caps = ReadonlyMap<string, number>;
 
 /**
- * The same text for states that go on in the same way, with the servers renamed. Maps and sets of
- * members are put in order: they say whom to send to, not when it arrives.
+ * Returns a canonical text that is equal for equivalent states, after renaming the servers. Maps and member
+ * lists are sorted, because they determine the recipients of messages but not the delivery order.
  */
 export function textOf(value: unknown, renaming: Renaming, caps: Caps): string {
   const write = (item: unknown): string => {

@@ -1,4 +1,5 @@
-// The explorer as it is run: a small scope whole, nothing hidden by what it leaves out, and a way to each fault.
+// Runs the explorer to check that it exhausts a small scope, that its reductions hide nothing, and that it
+// prints a trace for each violation.
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -13,11 +14,11 @@ afterAll(() => {
   rmSync(cwd, { recursive: true });
 });
 
-/** Compiled once for each core that is explored. */
+/** One build per variant of the core. */
 const folders = new Map<string, string>();
 let mutations: Awaited<ReturnType<typeof readMutations>> | undefined;
 
-/** The core as it is, or with the deliberate bug that is told so. */
+/** Compiles the core, optionally with the named mutation. */
 async function compiled(bug = ""): Promise<string> {
   const known = folders.get(bug);
   if (known !== undefined) return known;
@@ -38,7 +39,7 @@ async function explore(args: readonly string[], bug?: string) {
 const clustersIn = (output: string) => / states of (\d+) clusters/.exec(output)?.[1];
 
 describe("the explorer", { timeout: 120_000 }, () => {
-  test("walks a small scope whole, and finds the invariants to hold", async () => {
+  test("exhausts a small scope and finds no violation", async () => {
     const { code, output } = await explore(["--scope", "small"]);
 
     expect(output).toContain("these are all, and the invariants hold in each");
@@ -46,7 +47,7 @@ describe("the explorer", { timeout: 120_000 }, () => {
     expect(code).toBe(0);
   });
 
-  test("meets every cluster that there is, though it leaves states out", async () => {
+  test("reaches the same cluster states with and without reduction", async () => {
     const [reduced, unreduced] = await Promise.all([
       explore(["--scope", "least"]),
       explore(["--scope", "least", "--unreduced"]),
@@ -57,7 +58,7 @@ describe("the explorer", { timeout: 120_000 }, () => {
     expect(clustersIn(unreduced.output)).toBe(clustersIn(reduced.output));
   });
 
-  test("tells the way to a fault, step by step", async () => {
+  test("prints a step-by-step trace to a violation", async () => {
     const bug = "votes for several candidates in a term";
     const { code, output } = await explore(["--scope", "small"], bug);
 
@@ -67,7 +68,7 @@ describe("the explorer", { timeout: 120_000 }, () => {
     expect(output).toMatch(/n\d gets from n\d: vote-request t1 last=0@0/);
   });
 
-  test("judges a commit by the configuration that decided it, though the next one is in the log", async () => {
+  test("checks a commit against the configuration that decided it, even if the next one is in the log", async () => {
     const bug = "commits with either majority of a joint configuration";
     const { code, output } = await explore(["--scope", "membership"], bug);
 

@@ -1,4 +1,4 @@
-// Entry of `npm run explore`: compiles the core and the explorer, and runs its main file.
+// The entry point of `npm run explore`. Compiles the core and the explorer, and runs the explorer.
 import { spawn } from "node:child_process";
 import { join } from "node:path";
 import { compile, remove } from "../simulation/compile.mjs";
@@ -10,7 +10,7 @@ if (process.argv.includes("--mutations")) {
   process.on("exit", () => remove(folder));
   const main = join(folder, "test/exploration/main.js");
   const args = ["--enable-source-maps", main, ...process.argv.slice(2)];
-  // A process of its own: the search leaves no time to hear a signal.
+  // Use a child process, because the search blocks the event loop and cannot handle signals.
   const child = spawn(process.execPath, args, { stdio: "inherit" });
   process.on("exit", () => child.kill("SIGKILL"));
   for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(130));

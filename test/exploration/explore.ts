@@ -1,4 +1,4 @@
-// Walks the space of a scope: every state once, from the nearest to the furthest.
+// Explores a scope's state space breadth-first, visiting each state once.
 import type { RaftStatus } from "../../src/raft/core/index.js";
 import { Violation } from "../simulation/violation.js";
 import type { Scope } from "./scope.js";
@@ -6,36 +6,36 @@ import { Space, type State, type Taken } from "./space.js";
 
 export interface Finding {
   readonly violation: Violation;
-  /** What led there, a line for each step. */
+  /** The trace to the violation, one line per step. */
   readonly path: readonly string[];
 }
 
 export interface Exploration {
-  /** Different ones that were gone on from. */
+  /** Distinct states that were expanded. */
   readonly states: number;
-  /** The same, whatever messages are on their way and whatever may still happen. */
+  /** Distinct states, ignoring in-flight messages and the remaining event budget. */
   readonly clusters: number;
-  /** Steps from one to another, those to a state that was known included. */
+  /** Transitions, including those to known states. */
   readonly steps: number;
-  /** Steps to the furthest state. */
+  /** The distance to the furthest state. */
   readonly depth: number;
-  /** Nothing is left to go on from: these were all. */
+  /** Whether the state space was exhausted. */
   readonly isWhole: boolean;
   readonly finding: Finding | undefined;
 }
 
-/** How a state was reached first. */
+/** The step by which a state was first reached. */
 interface Origin extends Taken {
   readonly before: number;
 }
 
 export interface ExploreOptions {
   readonly maxStates?: number;
-  /** Leaves out states that others cover; false to check that this hides nothing. */
+  /** Skips states that others subsume. Set to false to check that this hides nothing. */
   readonly isReduced?: boolean;
 }
 
-/** Ends at the first violation, or when there are more than `maxStates`. */
+/** Stops at the first violation, or after `maxStates` states. */
 export function explore(
   scope: Scope,
   { maxStates = Infinity, isReduced = true }: ExploreOptions = {},
@@ -79,7 +79,7 @@ export function explore(
   }
 }
 
-/** The way to a state, and the step that was tried in it last. */
+/** Returns the trace to a state, followed by the last step tried from it. */
 function tell(space: Space, origins: readonly (Origin | undefined)[], last: number): string[] {
   const { trail, scope } = space;
   const way: Taken[] = [];
@@ -97,7 +97,7 @@ function tell(space: Space, origins: readonly (Origin | undefined)[], last: numb
   return [...lines, ...trail.map((each) => describe(space, undefined, each))];
 }
 
-/** The server, what happens to it, and how it is afterwards. */
+/** Formats the server, its step and its resulting status. */
 function describe(space: Space, after: State | undefined, { at, step }: Taken): string {
   const line = `${space.scope.ids[at] ?? ""} ${space.step(step).text}`;
   const status = after === undefined ? undefined : space.server(after, at).core?.status();

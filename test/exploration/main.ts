@@ -1,5 +1,5 @@
-// `npm run explore -- [--scope NAME] [--max-states N]`: walks the scopes one after another, and says of each
-// how many states there are, and whether these were all.
+// `npm run explore -- [--scope NAME] [--max-states N]` explores the scopes in turn, and reports each one's
+// state count and whether it was exhausted.
 import { print, readFlags, refuse } from "../support/command-flags.js";
 import { explore, type Exploration } from "./explore.js";
 import type { Scope } from "./scope.js";

@@ -1,18 +1,19 @@
-// `npm run explore -- --mutations [--scope NAME] [--max-states N] [WORD ...]`: puts each deliberate bug of
-// `npm run mutate` into a copy of the core, and counts those that the explorer finds among the first states of its scopes.
+// `npm run explore -- --mutations [--scope NAME] [--max-states N] [WORD ...]` applies each mutation of `npm run
+// mutate` to a copy of the core, and counts those that the explorer detects within the first states of its
+// scopes.
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { compile, remove } from "../simulation/compile.mjs";
 import { countCaught, mutate, readMutations, runNode } from "../simulation/mutants.mjs";
 
-/** Of each scope: the nearest ones, in which most bugs show. */
+/** Per scope. Most bugs appear in the shallowest states. */
 const MAX_STATES = "3000";
 
 /** @param {string} line */
 const print = (line) => process.stdout.write(`${line}\n`);
 
 /**
- * What the explorer says; undefined where it finds nothing, or is not done within two minutes.
+ * Returns the explorer's finding, or undefined if it finds nothing within two minutes.
  *
  * @param {import("../simulation/mutation.js").Mutation} mutation
  * @param {readonly string[]} args

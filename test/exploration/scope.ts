@@ -1,5 +1,5 @@
-// A space that is small enough to be walked whole: how many servers, what they are set to, and how often
-// each thing of the world may happen.
+// Defines a scope, a state space small enough to explore exhaustively. It sets the number of servers, their
+// settings and a budget for each kind of external event.
 import {
   emptyMembership,
   type Member,
@@ -15,19 +15,19 @@ import type { Allowed } from "./steps.js";
 
 export interface ScopeOptions {
   readonly name: string;
-  /** What it is there to show. */
+  /** A description of what the scope tests. */
   readonly about: string;
   readonly voters: number;
-  /** Servers that are no members at first, and know nobody. */
+  /** Servers that start as non-members with an empty configuration. */
   readonly strangers?: number;
   /**
-   * What happens before: from there on all cases are taken. `hears` is the arrival of all that the other
-   * one has sent by then; messages that nobody heard may still arrive.
+   * A fixed prefix of steps, after which every interleaving is explored. `hears` delivers everything that the
+   * other server has sent so far. Undelivered messages may still arrive later.
    */
   readonly opening?: readonly (`n${number} ${keyof Allowed}` | `n${number} hears n${number}`)[];
   readonly allowed: Allowed;
   readonly changes?: readonly (readonly MemberChange[])[];
-  /** Writes wait to be durable while other things happen; else they are durable at once. */
+  /** If true, other steps can occur while writes are in flight. Otherwise writes are durable immediately. */
   readonly slowDisks?: boolean;
   readonly core?: Partial<CoreSettings>;
 }
@@ -37,7 +37,10 @@ export interface Scope extends ScopeOptions {
   readonly bootstrap: Membership;
 }
 
-/** No timeout is due by itself within `electionTicks`: the explorer says when one is. */
+/**
+ * Picks the longest election timeout, so that none fires within `electionTicks`. The explorer triggers timeouts
+ * explicitly.
+ */
 const LATEST = 0.999;
 const ELECTION_TICKS = 3;
 
@@ -61,7 +64,7 @@ export function serversOf({ ids, bootstrap, voters, slowDisks, core }: Scope): S
   );
 }
 
-/** With a change of members, what is asked for names some: they are not alike. */
+/** Membership changes name specific servers, which breaks the symmetry. */
 export function renamingsFor({ ids, changes }: Scope): readonly Renaming[] {
   return changes === undefined ? renamingsOf(ids) : renamingsOf(ids).slice(0, 1);
 }

@@ -1,10 +1,10 @@
-// The spaces that are walked. Each is whole within its bounds.
+// Defines the explored scopes. Each is exhaustive within its limits.
 import { member, type Scope, scopeOf, type ScopeOptions } from "./scope.js";
 
-/** Without trials a timeout is a campaign at once: more of what decides a term fits into a space. */
+/** Without pre-vote, a timeout starts an election immediately, so more elections fit in a scope. */
 const PLAIN = { preVote: false, checkQuorum: false } as const;
 
-/** n1 leads term 1, and its first entry is committed and known to be by all. */
+/** n1 is the leader of term 1, and every server knows that its first entry is committed. */
 const LED = [
   "n1 campaigns",
   "n2 hears n1",
@@ -15,7 +15,7 @@ const LED = [
   "n1 hears n3",
 ] as const;
 
-/** n1 and n2 have led, and each has entries that nobody else has; n3 has none. */
+/** n1 and n2 have each been leader and have entries that no other server has. n3 has none. */
 const DIVERGED = [
   "n1 campaigns",
   "n2 hears n1",

@@ -1,5 +1,5 @@
-// Which states were seen. Those that differ only in which server is which are one, and so are those that
-// another one covers, see visited.ts.
+// Tracks visited states. States that differ only in server IDs count as one, and subsumed states are skipped
+// (see visited.ts).
 import type { Message } from "../../src/raft/core/index.js";
 import type { Catalogue } from "./catalogue.js";
 import type { History, Watched } from "./checkers.js";
@@ -9,7 +9,7 @@ import { Visited } from "./visited.js";
 export class SeenStates {
   readonly visited = new Visited();
 
-  /** Without `isReduced` no state covers another one. */
+  /** Without `isReduced`, no state subsumes another. */
   constructor(
     readonly size: number,
     readonly servers: Catalogue<Watched>,
@@ -18,7 +18,7 @@ export class SeenStates {
     readonly isReduced: boolean,
   ) {}
 
-  /** Notes a state under its number, unless one that was seen covers it: then false. */
+  /** Records a state under its number. Returns false if a visited state subsumes it. */
   add(state: State, number: number): boolean {
     const { low, high, renamings } = this.#lowestName(state);
     const { visited } = this;
@@ -34,7 +34,9 @@ export class SeenStates {
     return true;
   }
 
-  /** The lowest hash of servers and history under any renaming, and the renamings that give it. */
+  /**
+   * Returns the lowest hash of the servers and history under any renaming, and the renamings that produce it.
+   */
   #lowestName(state: State): { low: number; high: number; renamings: readonly number[] } {
     const { servers, histories } = this;
     const count = servers.renamings.length;

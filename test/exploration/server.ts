@@ -1,5 +1,5 @@
-// One server as the explorer drives it: a core, its disk and its state machine, as `SimNode` of the
-// simulator has them, without a clock. Each input is taken in with all that follows from it at once.
+// A server in the explorer: a core, a disk and a state machine, like the simulator's `SimNode` but without a
+// clock. Each input is processed together with all its immediate effects.
 import {
   InvariantViolation,
   type LogIndex,
@@ -18,10 +18,10 @@ import { checksum, encodeWrite, StateMachine } from "../simulation/state-machine
 import { Violation } from "../simulation/violation.js";
 import { StoredLog } from "./stored-log.js";
 
-/** Something for the checkers, who have a disk of their own to look at. */
+/** A deferred call to the invariant checker, which has its own copy of the disk. */
 export type Observation = (invariants: Invariants, disk: StoredLog) => void;
 
-/** What came of an input, in order. */
+/** The effects of an input, in order. */
 export interface Outcome {
   readonly sent: Message[];
   readonly seen: Observation[];
@@ -32,18 +32,18 @@ export type CoreSettings = Omit<
   "id" | "log" | "hardState" | "membership" | "applied"
 >;
 
-/** Batches that one input may lead to. More means that the core never comes to rest. */
+/** Maximum Ready batches per input. More means that the core never quiesces. */
 const MAX_BATCHES = 100;
 const COMMAND = [encodeWrite(0, 1, 0)];
 
 export class Server {
   readonly disk = new StoredLog();
-  /** Handed out and not yet durable, oldest first. */
+  /** Writes in flight, oldest first. */
   readonly writes: Write[] = [];
   core: RaftCore | undefined;
   machine = new StateMachine();
 
-  /** `isSlow`: writes wait for an input that ends them; else they are durable at once. */
+  /** If `isSlow` is true, each write waits for `finishWrite`. Otherwise it is durable immediately. */
   constructor(
     readonly id: NodeId,
     readonly bootstrap: Membership,
@@ -70,7 +70,7 @@ export class Server {
     });
   }
 
-  /** Loses all but its disk and the first of the writes under way, and starts again. */
+  /** Restarts with only its disk and the first `keptWrites` writes that were in flight. */
   crash(keptWrites: number, outcome: Outcome): void {
     const { id } = this;
     for (const write of this.writes.splice(0).slice(0, keptWrites)) this.#put(write, outcome);
@@ -82,7 +82,7 @@ export class Server {
     this.#run(outcome, (core) => core.step(message));
   }
 
-  /** The oldest write is durable. */
+  /** Makes the oldest write durable. */
   finishWrite(outcome: Outcome): void {
     this.#run(outcome, (core) => this.#finishWrite(core, outcome));
   }
@@ -107,7 +107,7 @@ export class Server {
     this.#call(outcome, (core) => core.transferLeadership(to));
   }
 
-  /** Takes a snapshot of what is applied, and lets the log before it go. */
+  /** Snapshots the applied state and discards the log entries that the snapshot covers. */
   compact(outcome: Outcome): void {
     const { id, core, disk, machine } = this;
     const index = machine.appliedIndex as LogIndex;
@@ -121,7 +121,10 @@ export class Server {
     this.#showDisk(outcome);
   }
 
-  /** What is committed now was decided under the configuration in force now. */
+  /**
+   * Reports the status first, so that existing commits are checked against the configuration in effect before
+   * the call.
+   */
   #call(outcome: Outcome, use: (core: RaftCore) => unknown): void {
     this.#run(outcome, (core) => {
       const status = core.status();
@@ -147,7 +150,7 @@ export class Server {
 
   #take(core: RaftCore, ready: Ready, outcome: Outcome): void {
     const { id } = this;
-    // Nobody changes them: copies of the server, and the checkers, may share them.
+    // These are immutable. Freezing lets server copies and the checker share them.
     for (const entry of ready.write?.entries ?? []) Object.freeze(entry);
     for (const message of ready.write?.messagesAfter ?? []) Object.freeze(message);
     const status = tellsCommit(ready) ? core.status() : undefined;

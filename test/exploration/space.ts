@@ -1,9 +1,9 @@
-// All states of a scope, from the nearest to the furthest, so that the first path to a violation is one of
-// the shortest. A state is a row of numbers: one for each server's state, what the checkers know, what is
-// still allowed, and the messages that were sent. They stay: one may arrive late, twice, or never.
+// The state space of a scope, searched breadth-first so that the first trace to a violation is a shortest one.
+// A state is an array of numbers: each server's state, the checker's history, the remaining event budget and
+// the sent messages. Messages are kept after delivery, so each may arrive late, twice or never.
 //
-// The core answers the same input in the same state in the same way, so that each such pair is run once,
-// and most of the search is additions.
+// The core is deterministic, so each pair of server state and input is run only once, and most of the search is
+// integer arithmetic.
 import { type Message, nodeId } from "../../src/raft/core/index.js";
 import { Violation } from "../simulation/violation.js";
 import { Catalogue } from "./catalogue.js";
@@ -15,7 +15,7 @@ import type { Observation, Outcome } from "./server.js";
 import { isSpent, type Listener, listenerOf } from "./spent-messages.js";
 import { arrival, isAllowed, isBusy, packAllowed, type Step, stepsOf } from "./steps.js";
 
-/** Numbers of the servers' states, the checkers' knowledge, what is left, then the messages. */
+/** The numbers of the server states and the checker's history, then the remaining budget, then the messages. */
 export type State = readonly number[];
 
 /** A step, and the server that takes it. */
@@ -24,16 +24,16 @@ export interface Taken {
   readonly step: number;
 }
 
-/** What a step makes of one server. */
+/** The effect of a step on one server. */
 interface Transition {
   readonly number: number;
-  /** Its state afterwards. */
+  /** The server's resulting state. */
   readonly next: number;
   readonly sent: readonly number[];
   readonly seen: readonly Observation[];
 }
 
-/** A server's state, with what was found out about it. */
+/** Cached information about a server state. */
 interface Known {
   readonly steps: readonly number[];
   readonly listener: Listener;
@@ -54,14 +54,17 @@ export class Space {
   readonly #arrivals: number[] = [];
   readonly #receivers: number[] = [];
   readonly seen: SeenStates;
-  /** The step that is being taken, and all that was taken along with it. */
+  /** The current step and the steps that were merged into it. */
   trail: Taken[] = [];
   #transitions = 0;
-  /** What the checkers know after a step; where others' disks decide that, by all of them. */
+  /**
+   * Caches the checker's history after a step. If the result depends on other servers' disks, the key includes
+   * their states.
+   */
   readonly #judged = new Map<number, number>();
   readonly #judgedWithOthers = new Map<string, number>();
 
-  /** Without `isReduced` no state covers another one, and none is left out: to check that this is sound. */
+  /** `isReduced` is false only to check that the reductions are sound. No state is then subsumed or skipped. */
   constructor(
     readonly scope: Scope,
     readonly isReduced: boolean,
@@ -75,14 +78,14 @@ export class Space {
     this.seen = new SeenStates(this.size, this.#watched, this.#histories, this.messages, isReduced);
   }
 
-  /** Where the scope begins: its opening was played. */
+  /** Returns the initial state, after the scope's opening. */
   start(): State {
     let state: State = this.#boot();
     for (const line of this.scope.opening ?? []) state = this.#play(state, line);
     return state.with(this.size + 1, packAllowed(this.scope.allowed));
   }
 
-  /** A line of the opening. Throws a `Violation` where it changes nothing. */
+  /** Plays one line of the opening. Throws a `Violation` if it changes nothing. */
   #play(state: State, line: string): State {
     const [id = "", what = "", from] = line.split(" ");
     const at = this.scope.ids.indexOf(nodeId(id));
@@ -105,7 +108,7 @@ export class Space {
     return now;
   }
 
-  /** All servers have just started. */
+  /** Returns the state in which all servers have just started. */
   #boot(): State {
     const servers = serversOf(this.scope);
     const cluster: Watched[] = servers.map((server) => ({ server, observed: undefined }));
@@ -131,7 +134,7 @@ export class Space {
     return this.#watched.at(state[at] ?? -1).server;
   }
 
-  /** Calls `found` with all that may come next, but what changes nothing. Throws a `Violation`. */
+  /** Calls `found` with each successor state, skipping steps that change nothing. Throws a `Violation`. */
   forEachNext(state: State, found: (next: State, taken: Taken) => void): void {
     const left = state[this.size + 1] ?? 0;
     for (let at = 0; at < this.size; at += 1) {
@@ -151,7 +154,7 @@ export class Space {
     }
   }
 
-  /** The state after a step of one server; undefined where it is the same. */
+  /** Returns the state after one server's step, or undefined if it is unchanged. */
   after(state: State, at: number, stepNumber: number): number[] | undefined {
     this.trail = [{ at, step: stepNumber }];
     const transition = this.#transition(state, at, stepNumber);
@@ -177,9 +180,9 @@ export class Space {
   }
 
   /**
-   * What only makes a server send something, and changes neither it nor what the checkers know, is taken
-   * at once: the state before it is covered by the one after it. Of the messages before `known` only those
-   * to the server that changed can be such.
+   * Eagerly delivers messages that only cause a response and change neither the server nor the checker's
+   * history, since the resulting state subsumes the previous one. Of the messages before `known`, only those to
+   * the changed server can qualify.
    */
   #saturate(state: number[], changed: number, known: number): void {
     for (let place = this.size + 2; place < state.length; place += 1) {
@@ -221,7 +224,7 @@ export class Space {
     return transition;
   }
 
-  /** What the checkers know after that step. Throws a `Violation`. */
+  /** Returns the checker's history after the step. Throws a `Violation`. */
   #judge(state: State, at: number, { number, seen }: Transition): number {
     const before = state[this.size] ?? -1;
     const place = before * MAX_TRANSITIONS + number;
@@ -233,7 +236,7 @@ export class Space {
     const old = this.#historyOf(state);
     const { history } = check(old, this.#clusterOf(state), at, seen);
     const after = this.#histories.numberOf(history);
-    // Only what is newly committed is looked for on the disks of others.
+    // Other servers' disks are checked only for newly committed entries.
     if (history.global.commit === old.global.commit) this.#judged.set(place, after);
     else this.#judgedWithOthers.set(others, after);
     return after;

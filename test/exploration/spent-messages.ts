@@ -1,14 +1,14 @@
-// Messages that are without effect from now on, whatever happens. A state with one of them goes on as
-// the state without it does, so that both are taken for the same.
+// Identifies messages that can never have an effect again. A state behaves the same with or without such a
+// message, so the two states are merged.
 import type { Message, RaftStatus } from "../../src/raft/core/index.js";
 import type { Server } from "./server.js";
 
-/** What of a server decides whether a message may still tell it something. */
+/** The parts of a server's state that determine whether a message can still affect it. */
 export interface Listener {
-  /** On its disk: no crash takes it back. */
+  /** The persisted term, which a crash cannot lower. */
   readonly term: number;
   readonly role: RaftStatus["role"];
-  /** Of `role`. */
+  /** The term in which the server has `role`. */
   readonly roleTerm: number;
 }
 
@@ -18,10 +18,11 @@ export function listenerOf({ core, disk }: Server): Listener {
 }
 
 /**
- * - An answer of a former term is ignored (`respondToStale` in step.ts), but for the refusal of a pre-vote,
- *   and terms on disk do not go back.
- * - An answer to a candidate (a leader) of a term is ignored by who is none in it (`handleVoteResponse`,
- *   `progressOf`), and only who begins a term campaigns in it, or leads it after that.
+ * - A response from an earlier term is ignored (`respondToStale` in step.ts), except for a pre-vote rejection,
+ *   and persisted terms never decrease.
+ * - A response to a term's candidate or leader is ignored by a server without that role in the term
+ *   (`handleVoteResponse`, `progressOf`). Only a server that starts a term can be its candidate, and then its
+ *   leader.
  */
 export function isSpent(message: Message, { term, role, roleTerm }: Listener): boolean {
   if (message.term > term) return false;

@@ -1,23 +1,23 @@
-// What can happen to a server next: something of the world, of which a scope allows so many, or the
-// arrival of a message.
+// Defines a server's possible next steps: external events, limited by the scope's budget, and message
+// deliveries.
 import type { MemberChange, Message, NodeId } from "../../src/raft/core/index.js";
 import { describeMessage } from "../simulation/trace.js";
 import type { Outcome, Server } from "./server.js";
 
-/** How often each may happen on a way through a scope, up to 7 times. */
+/** How often each event may occur on one path through a scope. The maximum is 7. */
 export interface Allowed {
-  /** Election timeouts, of any server that does not lead. */
+  /** Election timeouts on any server that is not a leader. */
   readonly campaigns?: number;
   readonly commands?: number;
-  /** Ticks of a leader: heartbeats, and the check that it still has a quorum. */
+  /** Leader ticks, which send heartbeats and check the quorum. */
   readonly heartbeats?: number;
-  /** With a restart; of the writes under way any beginning is kept. */
+  /** Each is followed by a restart. Any prefix of the writes in flight may survive. */
   readonly crashes?: number;
   readonly membershipChanges?: number;
   readonly transfers?: number;
-  /** A server hears nothing for an election timeout, and stands by its leader no longer. */
+  /** A server receives nothing for an election timeout, so its leader stickiness expires. */
   readonly silences?: number;
-  /** Snapshots of a server's own state, with which its log is let go. */
+  /** Local snapshots, which also compact the log. */
   readonly snapshots?: number;
 }
 
@@ -31,20 +31,20 @@ const KINDS = [
   "silences",
   "snapshots",
 ] as const satisfies readonly (keyof Allowed)[];
-/** Three for the number, and one to compare them all at once, see visited.ts. */
+/** Three bits for the count, and a guard bit for comparing all counts in one subtraction (see visited.ts). */
 const BITS = 4;
 
 const MOST = 7;
 
 const costOf = (kind: keyof Allowed): number => 2 ** (KINDS.indexOf(kind) * BITS);
 
-/** What is left of each kind, in one number. */
+/** Packs the remaining budget for each kind of event into one number. */
 export function packAllowed(allowed: Allowed): number {
   return KINDS.reduce((packed, kind) => packed | ((allowed[kind] ?? 0) * costOf(kind)), 0);
 }
 
 export interface Step {
-  /** What it takes from the packed number of what is left; 0 for what may always happen. */
+  /** The amount subtracted from the packed budget, or 0 if the step is unlimited. */
   readonly cost: number;
   readonly text: string;
   readonly take: (server: Server, outcome: Outcome) => void;
@@ -109,14 +109,14 @@ const transfer = (to: NodeId): Step =>
   once("transfers", `is to hand over to ${to}`, (server, outcome) => server.transfer(to, outcome));
 
 /**
- * Writes under way beyond which a server takes nothing in until one is done: each repeated message can
- * lead to one more.
+ * A server with this many writes in flight accepts no input until one finishes. Otherwise each redelivered
+ * message could add another write.
  */
 const MAX_WRITES = 2;
 
 export const isBusy = ({ writes }: Server): boolean => writes.length >= MAX_WRITES;
 
-/** What may happen to a server as it is, beside messages that arrive, as far as it is allowed. */
+/** Returns a server's possible steps other than message deliveries. The caller checks the budget. */
 export function stepsOf(
   server: Server,
   changes: readonly (readonly MemberChange[])[],

@@ -1,5 +1,5 @@
-// A server's disk: what is durable, and nothing of what is on its way there. Its content is replaced
-// as a whole and never changed, so that copies of a server share it.
+// A server's disk, which holds only durable state. Its content is immutable and replaced on each write, so that
+// copies of a server can share it.
 import {
   type Entry,
   type HardState,
@@ -17,7 +17,7 @@ import { Violation } from "../simulation/violation.js";
 export interface StoredContent {
   readonly hardState: HardState;
   readonly entries: readonly Entry[];
-  /** Index of `entries[0]`, and the term before it. */
+  /** The index of `entries[0]`. `termBefore` is the term of the preceding entry. */
   readonly first: number;
   readonly termBefore: Term;
   readonly snapshot: { readonly meta: SnapshotMeta; readonly data: Uint8Array } | undefined;
@@ -38,7 +38,7 @@ export class StoredLog implements LogReader, DurableLog {
     return this.content.hardState;
   }
 
-  /** The write is durable. Snapshots are whole in one chunk here. */
+  /** Makes a write durable. In the explorer, a snapshot is always a single chunk. */
   put({ hardState, entries, snapshotChunk }: Write): void {
     const { content } = this;
     let kept = content.entries;
@@ -64,7 +64,7 @@ export class StoredLog implements LogReader, DurableLog {
     });
   }
 
-  /** A snapshot of the own state machine takes the place of all entries that it covers. */
+  /** Replaces the entries that a local snapshot covers with the snapshot. */
   compact(meta: SnapshotMeta, data: Uint8Array): void {
     const { content } = this;
     this.content = Object.freeze({
@@ -107,7 +107,7 @@ export class StoredLog implements LogReader, DurableLog {
     return snapshot.data.subarray(offset, offset + maxBytes);
   }
 
-  /** Holds the committed entry, in its log or under its snapshot. */
+  /** Whether the committed entry is in the log or covered by the snapshot. */
   holds(index: number, term: number): boolean {
     return index < this.content.first || this.term(logIndex(index)) === term;
   }

@@ -1,26 +1,27 @@
-// The states that were seen. One that is like another but for messages that lack, or for things that may
-// happen less often, is covered by it: whatever can follow from it can follow from the other, too.
+// The set of visited states. A state subsumes (covers) another that differs only in having a subset of its
+// messages or a smaller event budget, because anything reachable from the second is also reachable from the
+// first.
 
-/** What may cover, or be covered; beside the 64 bits of what must be the same. */
+/** The parts of a state that are compared for subsumption. The rest must have the same 64-bit hash. */
 interface Row {
   readonly left: number;
   /** Ascending. */
   readonly messages: readonly number[];
-  /** A bit for each message, some share one: tells most apart at once. */
+  /** One bit per message, with collisions. It rules out most comparisons quickly. */
   readonly signature: number;
   readonly state: number;
 }
 
-/** One for each kind of thing that may happen, see steps.ts. */
+/** One guard bit per kind of event (see steps.ts). */
 const GUARDS = 0x88888888 | 0;
 
 export class Visited {
   #low = new Int32Array(1 << 16);
   #high = new Int32Array(1 << 16);
   #rows: (Row[] | undefined)[] = [];
-  /** Different ones, messages and what is left aside. */
+  /** The number of distinct states, ignoring messages and the remaining budget. */
   keys = 0;
-  /** Numbers of states that one found later covers. */
+  /** The numbers of states that a later state subsumes. */
   readonly covered = new Set<number>();
 
   covers(low: number, high: number, left: number, messages: readonly number[]): boolean {
@@ -29,7 +30,7 @@ export class Visited {
     return rows?.some((row) => isCovered(left, signature, messages, row)) === true;
   }
 
-  /** The very same was seen. */
+  /** Whether exactly this state was visited. */
   has(low: number, high: number, left: number, messages: readonly number[]): boolean {
     const rows = this.#rows[this.#slotOf(low, high)];
     const signature = signatureOf(messages);
@@ -40,7 +41,7 @@ export class Visited {
     return rows?.some(isSame) === true;
   }
 
-  /** Notes a state, and forgets those that it covers. */
+  /** Records a state and removes the states that it subsumes. */
   add(low: number, high: number, left: number, messages: readonly number[], state: number): void {
     const by = { left, messages, signature: signatureOf(messages), state };
     const slot = this.#slotOf(low, high);
@@ -52,7 +53,7 @@ export class Visited {
     this.put(low, high, left, messages, state);
   }
 
-  /** Notes a state beside all others. */
+  /** Records a state without removing any others. */
   put(low: number, high: number, left: number, messages: readonly number[], state: number): void {
     if (this.keys * 2 >= this.#low.length) this.#grow();
     const slot = this.#slotOf(low, high);

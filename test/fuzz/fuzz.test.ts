@@ -1,4 +1,4 @@
-// A short run of the fuzzer on every target, and again all that it has ever found.
+// Fuzzes every target briefly, and replays every saved failing input.
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -12,7 +12,7 @@ const INPUTS = 400;
 const MAX_SEED = 1_000_000_000;
 
 describe.each(TARGETS)("$about", { timeout: 120_000 }, (target) => {
-  test("keep their word for odd inputs", async () => {
+  test("handle random inputs correctly", async () => {
     const { findings } = await fuzz(target, randomInt(MAX_SEED), (inputs) => inputs >= INPUTS);
 
     expect(findings).toEqual([]);
@@ -21,7 +21,7 @@ describe.each(TARGETS)("$about", { timeout: 120_000 }, (target) => {
   const files = existsSync(FOUND) ? readdirSync(FOUND) : [];
   const found = files.filter((name) => name.startsWith(`${target.name}-`));
   if (found.length === 0) return;
-  test("keep it for those that once broke it", async () => {
+  test("handle inputs that failed previously", async () => {
     const open = await target.open();
     try {
       for (const name of found) {

@@ -1,8 +1,9 @@
-// Tries inputs of one target until enough is enough: each is made of a number, so that it can be made again.
+// Fuzzes one target until a limit is reached. Each input is generated from a seed, so that it can be
+// reproduced.
 import { Prng } from "../simulation/prng.js";
 import type { FuzzTarget, OpenTarget } from "./target.js";
 
-/** Whoever takes longer for one input can be held up by it. */
+/** An input that takes longer counts as a finding, because it could stall the product. */
 const SLOW_MS = 5_000;
 
 export interface Finding {
@@ -16,7 +17,7 @@ export interface FuzzResult {
   readonly findings: readonly Finding[];
 }
 
-/** Takes a fault of one input for a finding, not for the end. */
+/** Returns an input's failure instead of throwing it, so that the run continues. */
 export async function tryInput(target: OpenTarget, input: unknown): Promise<Error | undefined> {
   const startedMs = performance.now();
   try {
@@ -28,7 +29,7 @@ export async function tryInput(target: OpenTarget, input: unknown): Promise<Erro
   return ms > SLOW_MS ? new Error(`it took ${Math.round(ms)} ms`) : undefined;
 }
 
-/** @param enough asked before each input, with how many there were */
+/** @param enough called before each input with the count so far; true stops the run */
 export async function fuzz(
   target: FuzzTarget,
   firstSeed: number,

@@ -1,4 +1,4 @@
-// `npm run fuzz -- --minutes N --target T --seed S`: tries odd inputs on everything that reads some.
+// `npm run fuzz -- --minutes N --target T --seed S` fuzzes every component that reads external input.
 import { createHash, randomInt } from "node:crypto";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
@@ -23,7 +23,7 @@ const FLAGS = {
   help: { type: "boolean", default: false },
 } as const;
 
-/** Kept beside the others, so that the tests try it from now on. */
+/** Saves the input in `found/`, where the tests replay it. */
 function keep(target: string, { input }: Finding): string {
   const hash = createHash("sha256").update(input).digest("hex").slice(0, 12);
   mkdirSync(FOUND, { recursive: true });

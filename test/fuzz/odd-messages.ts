@@ -1,4 +1,4 @@
-// Messages that are well formed and make no sense, made of their description.
+// Generates well-formed protobuf messages with nonsensical values from their descriptors.
 import { type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import type { Prng } from "../simulation/prng.js";
@@ -7,7 +7,7 @@ import { oddNumber, oddText } from "./odd-values.js";
 const MAX_DEPTH = 5;
 const ID = "01JD3V7Z8Q4W2N6T5R9XKBMCFA";
 
-/** A message in which every field has a value of its kind, or none. */
+/** Returns a message in which each field is absent or has a value of the right type. */
 export function oddMessage(prng: Prng, type: DescMessage): Uint8Array {
   return write(prng, new BinaryWriter(), type, 0).finish();
 }

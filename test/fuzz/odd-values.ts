@@ -1,4 +1,4 @@
-// Values that programs stumble over, and what is valid made slightly invalid.
+// Generates edge-case values, and small corruptions of valid input.
 import type { Prng } from "../simulation/prng.js";
 
 const NUMBERS = [
@@ -34,7 +34,7 @@ const TEXTS = [
 const MAX_DEPTH = 4;
 const MAX_ITEMS = 5;
 
-/** Anything that JSON can say. */
+/** Returns an arbitrary JSON value. */
 export function oddValue(prng: Prng, depth = 0): unknown {
   switch (prng.below(depth < MAX_DEPTH ? 7 : 5)) {
     case 0:
@@ -67,7 +67,7 @@ export function oddText(prng: Prng): string {
   return prng.chance(0.2) ? one + (prng.pick(TEXTS) ?? "") : one;
 }
 
-/** A copy in which about one value is odd, missing, or stands twice. */
+/** Returns a copy with about one value replaced, removed or duplicated. */
 export function spoiled(prng: Prng, value: unknown): unknown {
   if (typeof value !== "object" || value === null || prng.chance(0.1)) {
     return typeof value === "string" && prng.chance(0.3)
@@ -91,7 +91,7 @@ export function spoiled(prng: Prng, value: unknown): unknown {
   );
 }
 
-/** Text with a piece of it cut, repeated or replaced. */
+/** Returns the text with one piece removed, repeated or replaced. */
 export function spoiledText(prng: Prng, text: string): string {
   const from = prng.below(text.length + 1);
   const to = Math.min(text.length, from + prng.below(8));
@@ -99,7 +99,7 @@ export function spoiledText(prng: Prng, text: string): string {
   return text.slice(0, from) + middle + text.slice(to);
 }
 
-/** Bytes of which a few are flipped, cut, repeated or replaced by numbers that are bounds. */
+/** Returns the bytes with a few flipped, removed, repeated or replaced by boundary values. */
 export function spoiledBytes(prng: Prng, bytes: Uint8Array): Uint8Array {
   let spoilt = Buffer.from(bytes);
   for (let times = 1 + prng.below(4); times > 0; times -= 1) {

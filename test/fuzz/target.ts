@@ -1,31 +1,31 @@
-// What a target of the fuzzer is: how an input is made of chance, and what may come of it.
+// Defines a fuzz target, which generates random inputs and checks their outcomes.
 import type { Prng } from "../simulation/prng.js";
 
 export interface FuzzTarget {
   readonly name: string;
-  /** What is held to its word, for people. */
+  /** A human-readable description of what is fuzzed. */
   readonly about: string;
   open(): Promise<OpenTarget> | OpenTarget;
 }
 
-/** An input is JSON, so that one that finds a fault can be kept in `found/` and tried again. */
+/** Inputs are JSON, so that a failing one can be saved in `found/` and replayed. */
 export interface OpenTarget<Input = unknown> {
   make(prng: Prng): Input;
-  /** Throws whatever the product must not throw; resolves where it refused the input or took it well. */
+  /** Throws on any unexpected error. Resolves if the product rejected the input or handled it correctly. */
   attempt(input: Input): void | Promise<void>;
-  /** How many are tried at a time. Default 1. */
+  /** The number of concurrent attempts. Default: 1. */
   readonly parallel?: number;
   close?(): Promise<void>;
 }
 
-/** Thrown where nothing was thrown, but nonsense was taken for sense. */
+/** Thrown if the product raised no error but mishandled the input. */
 export class Nonsense extends Error {
   override readonly name = "Nonsense";
 }
 
 type ErrorClass = abstract new (...args: never[]) => Error;
 
-/** Runs `call`, which may throw errors of these classes and no others. */
+/** Runs `call`, swallowing errors of these classes and rethrowing all others. */
 export function mayReject<T>(call: () => T, ...classes: readonly ErrorClass[]): T | undefined {
   try {
     return call();

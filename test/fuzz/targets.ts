@@ -1,4 +1,4 @@
-// All that the fuzzer tries: those in this process alone, then those that need a mesh.
+// Lists all fuzz targets: the in-process ones first, then those that need a mesh.
 import type { FuzzTarget } from "./target.js";
 import { configFiles } from "./targets/config-files.js";
 import { cronExpressions } from "./targets/cron-expressions.js";

@@ -1,4 +1,4 @@
-// Tokens, sessions, bounds and the log of changes at the gateway, in front of nodes that ask nobody.
+// Tests tokens, sessions, rate limits and the audit log at the gateway, with nodes that do no authentication.
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -52,7 +52,7 @@ async function logIn(token: string): Promise<string> {
 }
 
 describe("a gateway with tokens", () => {
-  it("counts wrong ones by who is connected, whatever address a header names, and holds up nobody else there", async () => {
+  it("limits invalid tokens by peer address, ignoring forwarding headers, and still accepts valid ones", async () => {
     const from = (token: string, named: string) =>
       send({
         ...{ url: "/tasks", remoteAddress: "192.0.2.7" },
@@ -68,7 +68,7 @@ describe("a gateway with tokens", () => {
     expect((await from(reader, "10.0.0.1")).statusCode).toBe(200);
   });
 
-  it("says that it wants one, and what is wrong with the one that it is shown", async () => {
+  it("requires a token and explains why one is rejected", async () => {
     const none = await send({ url: "/tasks" });
     const odd = await send({ url: "/tasks", headers: { authorization: "Basic YTpi" } });
     const weak = await send({ method: "POST", url: "/tasks", headers: by(reader), payload: {} });
@@ -84,7 +84,7 @@ describe("a gateway with tokens", () => {
     });
   });
 
-  it("lets the holder of one make so many calls a second, and others go on", async () => {
+  it("rate-limits each token separately", async () => {
     const calls = Array.from({ length: 3 * PER_SECOND }, () =>
       send({ url: "/tasks", headers: by(eager) }),
     );
@@ -95,7 +95,7 @@ describe("a gateway with tokens", () => {
     expect((await send({ url: "/tasks", headers: by(reader) })).statusCode).toBe(200);
   });
 
-  it("tells who tries many wrong tokens when to try again, and lets others at his address in", async () => {
+  it("sends Retry-After after many invalid tokens, and accepts valid ones from the same address", async () => {
     const wrong = `taskmesh_000000000000_${"A".repeat(43)}`;
     const asked = [
       { url: "/tasks", headers: by(wrong) },
@@ -115,7 +115,7 @@ describe("a gateway with tokens", () => {
     }
   });
 
-  it("gives pages a session that no script reads, and that changes nothing for other pages", async () => {
+  it("issues an HttpOnly session that does not authorize cross-origin writes", async () => {
     const cookie = await logIn(tokens.admin);
     const [session = ""] = cookie.split(";");
     const submit = async (headers: Readonly<Record<string, string>>): Promise<number> => {
@@ -135,7 +135,7 @@ describe("a gateway with tokens", () => {
     expect((await send({ ...forced, headers: elsewhere })).statusCode).toBe(403);
   });
 
-  it("tells a page who is logged in and what he may do, and forgets him when he logs out", async () => {
+  it("reports a session's user and permissions, and clears the session on logout", async () => {
     const [cookie = ""] = (await logIn(reader)).split(";");
     const told = await send({ url: "/session", headers: { cookie } });
     const left = await send({ method: "DELETE", url: "/session", headers: { cookie, ...OWN } });
@@ -149,7 +149,7 @@ describe("a gateway with tokens", () => {
     expect((await send({ url: "/session" })).json()).toMatchObject({ name: null, may: [] });
   });
 
-  it("writes down who has changed what, and who was refused to", async () => {
+  it("audits changes and rejected attempts", async () => {
     const url = "/queues/audited/pause";
     await send({ method: "POST", url: `${url}?secret=1`, headers: by(tokens.admin) });
     await send({ method: "POST", url, headers: by(reader) });

@@ -1,4 +1,4 @@
-// Calls that the gateway carries out by itself are done once for each key, whatever its clock shows.
+// Tests that calls handled by the gateway itself run once per idempotency key, regardless of clock changes.
 import type { FastifyRequest } from "fastify";
 import { afterEach, expect, test, vi } from "vitest";
 import { AnsweredCalls } from "../../src/gateway/http/idempotency.js";
@@ -13,7 +13,7 @@ const request = {
 afterEach(() => void vi.useRealTimers());
 
 test.each([-24 * 60, 60])(
-  "a key counts for ten minutes where the clock is set by %i minutes",
+  "a key lasts ten minutes even if the clock jumps by %i minutes",
   async (byMinutes) => {
     vi.useFakeTimers({ toFake: ["Date", "performance"] });
     const calls = new AnsweredCalls();

@@ -1,4 +1,4 @@
-// A batch as a client sends it: each item is kept or refused for itself.
+// Tests that each item of a batch is accepted or rejected independently.
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { problem } from "./fake-responses.js";
 import { FakeMesh } from "./fake-mesh.js";
@@ -20,7 +20,7 @@ describe("POST /tasks/batch", () => {
       headers: { "content-type": contentType },
     });
 
-  it("keeps the good items and refuses each bad one alone, in order", async () => {
+  it("accepts valid items and rejects invalid ones, with results in order", async () => {
     mesh.node("n1").rejectionOfType.set("alien", problem("unknown_type", 422, { field: "type" }));
 
     const response = await batch(
@@ -45,7 +45,7 @@ describe("POST /tasks/batch", () => {
   });
 
   it.each(["application/x-ndjson", "application/x-ndjson; charset=utf-8"])(
-    "takes NDJSON (%s), a bad line being that item's error",
+    "accepts NDJSON (%s) and reports a bad line as that item's error",
     async (contentType) => {
       const response = await batch(
         '{"type":"process","data":1}\r\n{oops\n\n{"type":"process"}\n',
@@ -63,7 +63,7 @@ describe("POST /tasks/batch", () => {
     },
   );
 
-  it("keeps nothing of a batch over the limit", async () => {
+  it("stores nothing from a batch over the limit", async () => {
     const response = await batch(
       JSON.stringify(Array.from({ length: 6 }, () => ({ type: "process" }))),
     );
@@ -73,12 +73,12 @@ describe("POST /tasks/batch", () => {
     expect(mesh.tasks.size).toBe(0);
   });
 
-  it("answers an empty batch with no results", async () => {
+  it("returns no results for an empty batch", async () => {
     expect((await batch("[]")).json()).toEqual({ results: [] });
   });
 
   it.each(['{"type":"process"}', '"x"', "null"])(
-    "refuses %s, which is no array",
+    "rejects %s, which is not an array",
     async (payload) => {
       const response = await batch(payload);
 

@@ -1,4 +1,4 @@
-// Bodies that would be too much together: they wait unread, and are refused in the end.
+// Tests the shared memory budget for request bodies. Bodies over it wait unread and are eventually rejected.
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import fastify, { type FastifyInstance } from "fastify";
@@ -15,7 +15,7 @@ let read: string[];
 let answer: () => void;
 let answered: Promise<void>;
 
-/** So slow that no test waits for it. */
+/** A pace check so infrequent that it never runs during a test. */
 const PATIENT = { patientBytes: KIB, leastBytes: KIB, lookMs: 60_000 };
 
 async function serve(maxBytes: number, waitMs = 60_000, pace = PATIENT): Promise<void> {
@@ -39,7 +39,7 @@ async function post(name: string, body = BODY): Promise<number> {
   return status;
 }
 
-/** A body that is announced, and of which so much is sent for now. */
+/** Declares a body of `length` bytes but sends only the first `sentBytes`. */
 async function upload(name: string, sentBytes: number, length = BODY.length) {
   const socket = connect(Number(url.port), url.hostname);
   sockets.push(socket);
@@ -71,8 +71,8 @@ afterEach(async () => {
   await app.close();
 });
 
-describe("the bodies of a gateway", () => {
-  test("wait while others take all there is, and calls without one do not", async () => {
+describe("request bodies", () => {
+  test("wait while the budget is exhausted, without blocking requests that have no body", async () => {
     await serve(100 * KIB);
     const first = post("first");
     await vi.waitFor(() => expect(read).toEqual(["first"]));
@@ -84,7 +84,7 @@ describe("the bodies of a gateway", () => {
     expect(read).toEqual(["first", "second"]);
   });
 
-  test("are refused when they have waited too long", async () => {
+  test("are rejected when they have waited too long", async () => {
     await serve(100 * KIB, 50);
     const first = post("first");
     await vi.waitFor(() => expect(read).toEqual(["first"]));
@@ -94,7 +94,7 @@ describe("the bodies of a gateway", () => {
     expect(read).toEqual(["first"]);
   });
 
-  test("hold nothing of a client that left before it had sent one", async () => {
+  test("hold no budget if the client disconnects before sending", async () => {
     await serve(100 * KIB);
     answer();
     const socket = connect(Number(url.port), url.hostname);
@@ -104,15 +104,15 @@ describe("the bodies of a gateway", () => {
     expect(await post("whole")).toBe(200);
   });
 
-  test("that are larger than all together may be are taken alone", async () => {
+  test("are read one at a time if each exceeds the whole budget", async () => {
     await serve(10 * KIB);
     answer();
     expect(await Promise.all([post("one"), post("other")])).toEqual([200, 200]);
   });
 });
 
-describe("bodies that come slowly", () => {
-  test("keep no other waiting for what they have only announced", async () => {
+describe("slow request bodies", () => {
+  test("do not block others with bytes that are only declared", async () => {
     await serve(100 * KIB);
     answer();
     for (const name of ["slow", "slower", "slowest"]) await upload(name, 5 * KIB);
@@ -121,7 +121,7 @@ describe("bodies that come slowly", () => {
     expect(read).toEqual(["fast"]);
   });
 
-  test("do not wait for one another, although none has room to come whole", async () => {
+  test("do not deadlock when none has enough budget to finish", async () => {
     await serve(100 * KIB);
     answer();
     const uploads = [];
@@ -132,7 +132,7 @@ describe("bodies that come slowly", () => {
     expect(await Promise.all(uploads.map((one) => one.status()))).toEqual([200, 200, 200, 200]);
   });
 
-  test("keep no small one waiting, even where they take all the room there is", async () => {
+  test("do not block a small body, even if they use the whole budget", async () => {
     await serve(100 * KIB);
     const large = post("large");
     await vi.waitFor(() => expect(read).toEqual(["large"]));
@@ -145,7 +145,7 @@ describe("bodies that come slowly", () => {
     expect(await Promise.all([large, small])).toEqual([200, 200]);
   });
 
-  test("are ended where they hold room and do not come on, and give it back", async () => {
+  test("time out and release their budget if they stall while holding much of it", async () => {
     await serve(100 * KIB, 60_000, { patientBytes: 10 * KIB, leastBytes: KIB, lookMs: 50 });
     const slow = await upload("slow", 50 * KIB);
     const patient = await upload("patient", 5 * KIB);
@@ -158,7 +158,7 @@ describe("bodies that come slowly", () => {
     expect(await patient.status()).toBe(200);
   });
 
-  test("give back what they hold where they are larger than is taken", async () => {
+  test("release their budget if they exceed the size limit", async () => {
     await serve(100 * KIB);
     answer();
     const chunked = (bytes: number) =>

@@ -1,4 +1,4 @@
-// Workers, cluster and health as a client sees them.
+// Tests the HTTP routes for workers, the cluster and health.
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { WorkerState } from "../../src/gen/mesh/v1/cluster_service.js";
 import { FakeMesh } from "./fake-mesh.js";
@@ -44,7 +44,7 @@ describe("the cluster", () => {
     });
   });
 
-  it("tells log time", async () => {
+  it("reports log time", async () => {
     const { logTime } = (await mesh.app.inject("/workers")).json<{ logTime: unknown }>();
 
     expect(logTime).toEqual({ now: "2023-11-14T22:13:20.000Z", aheadMs: 2, refusedJumps: 1 });
@@ -62,7 +62,7 @@ describe("the cluster", () => {
     });
   });
 
-  it("hands leadership over, to a node that is named or not", async () => {
+  it("transfers leadership, with or without a target", async () => {
     const any = await mesh.app.inject({ method: "POST", url: "/cluster/transfer" });
     const named = await mesh.app.inject({
       method: "POST",
@@ -82,7 +82,7 @@ describe("the cluster", () => {
 });
 
 describe("health", () => {
-  it("is healthy while all is well", async () => {
+  it("is healthy when there are no problems", async () => {
     const response = await mesh.app.inject("/health");
 
     expect(response.statusCode).toBe(200);
@@ -119,7 +119,7 @@ describe("health", () => {
       "no worker is accepting tasks",
       () => mesh.nodes.forEach((node) => (node.workerState = WorkerState.LOST)),
     ],
-  ])("is degraded where %s", async (reason, arrange) => {
+  ])("is degraded if %s", async (reason, arrange) => {
     arrange();
 
     const response = await mesh.app.inject("/health");
@@ -139,7 +139,7 @@ describe("health", () => {
     expect([ready.statusCode, ready.json<{ code: string }>().code]).toEqual([503, "not_ready"]);
   });
 
-  it("is unhealthy where no node answers, and the process is live all the same", async () => {
+  it("is unhealthy but still live if no node responds", async () => {
     for (const node of mesh.nodes) node.kill();
 
     expect((await mesh.app.inject("/health")).json()).toMatchObject({
@@ -154,7 +154,7 @@ describe("health", () => {
   });
 });
 
-it("GET / names the calls", async () => {
+it("GET / lists the routes", async () => {
   const { calls } = (await mesh.app.inject("/")).json<{ calls: string[] }>();
 
   expect(calls).toEqual(expect.arrayContaining(["POST /tasks", "GET /tasks/{id}/logs"]));

@@ -1,4 +1,4 @@
-// The dashboard as the gateway hands it out.
+// Tests how the gateway serves the dashboard.
 import { get } from "node:http";
 import { brotliDecompressSync } from "node:zlib";
 import { afterAll, beforeAll, expect, it } from "vitest";
@@ -16,7 +16,7 @@ afterAll(() => mesh.close());
 
 const page = () => mesh.app.inject({ url: "/", headers: { accept: BROWSER } });
 
-it("a browser gets the page, under a policy that allows nothing but its own files", async () => {
+it("a browser gets the page with a policy that allows only its own files", async () => {
   const { headers, body } = await page();
 
   expect(headers["content-type"]).toContain("text/html");
@@ -24,7 +24,7 @@ it("a browser gets the page, under a policy that allows nothing but its own file
   expect(body).not.toMatch(/<script(?![^>]*src=)|<style|style=|https?:\/\//);
 });
 
-it("the page is asked for anew each time, its files are kept for good and come compressed", async () => {
+it("the page is always revalidated, and its assets are immutable and compressed", async () => {
   const { headers, body } = await page();
   const [, script = ""] = /src="\.(\/assets\/[^"]+\.js)"/.exec(body) ?? [];
   const file = await mesh.app.inject({ url: script, headers: { "accept-encoding": "br" } });
@@ -35,7 +35,7 @@ it("the page is asked for anew each time, its files are kept for good and come c
   expect(brotliDecompressSync(file.rawPayload).toString()).toContain("taskmesh");
 });
 
-it("all that the page may load is under 150 KB compressed", async () => {
+it("the page's assets total under 150 KB compressed", async () => {
   const { body } = await page();
   const files = [...body.matchAll(/"\.(\/assets\/[^"]+)"/g)].map(([, file = ""]) => file);
   const answers = await Promise.all(
@@ -46,7 +46,7 @@ it("all that the page may load is under 150 KB compressed", async () => {
   expect(answers.reduce((sum, { rawPayload }) => sum + rawPayload.length, 0)).toBeLessThan(150_000);
 });
 
-it("what is no file of the page is unknown like any other path", async () => {
+it("a path that is not an asset returns 404", async () => {
   const answers = await Promise.all(
     ["/assets/none.js", "/assets/../index.html", "/assets/%2e%2e/.stamp"].map((url) =>
       mesh.app.inject(url),
@@ -56,7 +56,7 @@ it("what is no file of the page is unknown like any other path", async () => {
   expect(answers.map(({ statusCode }) => statusCode)).toEqual([404, 404, 404]);
 });
 
-it("a path that leads out of the files is unknown, too, as it stands on the wire", async () => {
+it("an unnormalized path that escapes the assets returns 404", async () => {
   const { hostname, port } = new URL(await mesh.listen());
   const statusOf = (path: string): Promise<number | undefined> =>
     new Promise((resolve, reject) => {

@@ -1,4 +1,5 @@
-// Every error is a problem with a stable code, and nothing refused reaches a node.
+// Tests that every error is a problem document with a stable code, and that rejected requests never reach a
+// node.
 import { request as httpRequest } from "node:http";
 import { connect } from "node:net";
 import { gzipSync } from "node:zlib";
@@ -38,19 +39,19 @@ const submit = (task: unknown) => call("POST", "/tasks", JSON.stringify(task));
 
 describe("a body", () => {
   it.each(["{", "", '{"type":"process"', "{'type':'process'}", '{"type":"process"} x'])(
-    "that is malformed JSON is answered 400: %s",
+    "that is malformed JSON returns 400: %s",
     async (payload) => {
       expect((await call("POST", "/tasks", payload)).is).toEqual([400, "malformed_json"]);
     },
   );
 
-  it("nested without end is answered 400", async () => {
+  it("that is nested too deeply returns 400", async () => {
     const payload = `{"type":"process","data":${"[".repeat(500)}${"]".repeat(500)}}`;
 
     expect((await call("POST", "/tasks", payload)).is).toEqual([400, "malformed_json"]);
   });
 
-  it("over the limit is answered 413", async () => {
+  it("over the limit returns 413", async () => {
     expect((await submit({ type: "process", data: "x".repeat(3_000) })).is).toEqual([
       413,
       "body_too_large",
@@ -58,14 +59,14 @@ describe("a body", () => {
   });
 
   it.each(["text/plain", "application/x-www-form-urlencoded", "application/x-ndjson"])(
-    "of another type is answered 415: %s",
+    "of another media type returns 415: %s",
     async (type) => {
       expect((await call("POST", "/tasks", "x", type)).is).toEqual([415, "unsupported_media_type"]);
     },
   );
 });
 
-describe("a body that is not what it says", () => {
+describe("a body that cannot be read faithfully", () => {
   const send = async (payload: Buffer | string, headers: Record<string, string>) => {
     const all = { "content-type": "application/json", ...headers };
     const response = await mesh.app.inject({
@@ -79,14 +80,14 @@ describe("a body that is not what it says", () => {
   };
   const task = '{"type":"process"}';
 
-  it("is refused where it is compressed", async () => {
+  it("is rejected if it is compressed", async () => {
     expect(await send(gzipSync(task), { "content-encoding": "gzip" })).toEqual([
       415,
       "unsupported_media_type",
     ]);
   });
 
-  it("is refused in another character set, and not read as another text", async () => {
+  it("is rejected instead of misread if it is not UTF-8", async () => {
     expect(await send(task, { "content-type": "application/json; charset=latin1" })).toEqual([
       415,
       "unsupported_media_type",
@@ -95,12 +96,12 @@ describe("a body that is not what it says", () => {
     expect(await send(latin, {})).toEqual([400, "malformed_json"]);
   });
 
-  it.each(["1e999", "[-1e999]"])("is refused with a number that would be null: %s", async (n) => {
+  it.each(["1e999", "[-1e999]"])("is rejected if a number would become null: %s", async (n) => {
     expect(await send(`{"type":"process","data":${n}}`, {})).toEqual([400, "malformed_json"]);
   });
 });
 
-describe("the message of a field", () => {
+describe("a field's error message", () => {
   it.each([
     [{}, "type: required field; expected a string"],
     [{ type: "" }, "type: must not be empty"],
@@ -121,7 +122,7 @@ describe("the message of a field", () => {
       { type: "process", backoff: { type: "x" } },
       "backoff.type: must be one of exponential, fixed",
     ],
-  ])("says what is to be given: %j", async (task, detail) => {
+  ])("states what is expected: %j", async (task, detail) => {
     expect((await submit(task)).body["detail"]).toBe(detail);
   });
 
@@ -132,14 +133,14 @@ describe("the message of a field", () => {
       "/tasks/01ARZ3NDEKTSV4RRFFQ69G5FAV/logs?colour=red",
       "colour: unknown field; valid fields are limit, cursor, attempt",
     ],
-  ])("says so of a query, too: %s", async (url, detail) => {
+  ])("states what is expected in a query: %s", async (url, detail) => {
     expect((await call("GET", url)).body["detail"]).toEqual(
       typeof detail === "string" ? detail : expect.stringMatching(detail),
     );
   });
 });
 
-describe("what a call does not take", () => {
+describe("an unsupported parameter", () => {
   it.each([
     ["GET", "/workers?limit=1", undefined, "limit"],
     ["GET", `/tasks/${UNKNOWN_ID}/why?depth=1`, undefined, "depth"],
@@ -148,7 +149,7 @@ describe("what a call does not take", () => {
     ["PUT", "/queues/mail?weight=2", "{}", "weight"],
     ["POST", "/tasks?queue=mail", '{"type":"process"}', "queue"],
   ] as const)(
-    "is refused by its name and not passed over: %s %s",
+    "is rejected by name instead of ignored: %s %s",
     async (method, url, body, field) => {
       const answer = await call(method, url, body);
 
@@ -158,7 +159,7 @@ describe("what a call does not take", () => {
   );
 });
 
-describe("what is no request", () => {
+describe("a malformed HTTP request", () => {
   const ask = async (text: string): Promise<string> => {
     const { hostname, port } = new URL(await mesh.listen());
     const socket = connect(Number(port), hostname);
@@ -172,7 +173,7 @@ describe("what is no request", () => {
     ["an unknown method", "FOO /tasks HTTP/1.1\r\nhost: x\r\n\r\n", "400 Bad Request"],
     ["another protocol", "nonsense\r\n\r\n", "400 Bad Request"],
     ["a long header", `GET /tasks HTTP/1.1\r\nhost: x\r\nx: ${"x".repeat(20_000)}\r\n\r\n`, "431 "],
-  ])("is answered with a problem, too: %s", async (_what, text, status) => {
+  ])("also returns a problem document: %s", async (_what, text, status) => {
     const answer = await ask(text);
 
     expect(answer).toContain(`HTTP/1.1 ${status}`);
@@ -203,7 +204,7 @@ describe("a field", () => {
     ["requires.1", { requires: ["gpu", ""] }],
     ["queue", { queue: "a/b" }],
     ["idempotencyKey", { idempotencyKey: "" }],
-  ])("%s that is invalid or unknown is answered 422 naming it: %j", async (field, change) => {
+  ])("%s that is invalid or unknown returns 422 with its name: %j", async (field, change) => {
     const task: unknown =
       field === "type" || field === "__proto__" ? change : { type: "process", ...change };
 
@@ -214,7 +215,7 @@ describe("a field", () => {
     expect(errors.map((error) => error.field)).toContain(field);
   });
 
-  it("is listed with the others where several are wrong", async () => {
+  it("is listed with the others if several are invalid", async () => {
     const { body } = await submit({ type: "", priority: 99, unknown: 1 });
 
     const errors = body["errors"] as { field: string; message: string }[];
@@ -232,7 +233,7 @@ describe("a field", () => {
     [`/tasks/${UNKNOWN_ID}?wait=25h`, "wait"],
     [`/tasks/${UNKNOWN_ID}?consistency=maybe`, "consistency"],
     [`/tasks/${UNKNOWN_ID}?minIndex=-1`, "minIndex"],
-  ])("of a query is answered 422: %s", async (url, field) => {
+  ])("that is invalid in a query returns 422: %s", async (url, field) => {
     const { is, body } = await call("GET", url);
 
     expect(is).toEqual([422, "invalid_field"]);
@@ -240,9 +241,9 @@ describe("a field", () => {
   });
 });
 
-describe("what is not there", () => {
+describe("an unavailable route or resource", () => {
   it.each(["GET /nothing", "GET /tasks/a/b", "POST /cluster/nothing"])(
-    "%s is answered 404",
+    "%s returns 404",
     async (line) => {
       const [method, url] = line.split(" ") as ["GET" | "POST", string];
 
@@ -251,7 +252,7 @@ describe("what is not there", () => {
   );
 
   it.each([`/tasks/${UNKNOWN_ID}`, "/tasks/abc", "/tasks/..%2f..%2fetc"])(
-    "the task %s is answered 404",
+    "the task %s returns 404",
     async (url) => {
       expect((await call("GET", url)).is).toEqual([404, "not_found"]);
       expect((await call("DELETE", url)).is).toEqual([404, "not_found"]);
@@ -259,7 +260,7 @@ describe("what is not there", () => {
     },
   );
 
-  it("a change is refused by a gateway that only shows the mesh, and a read is answered", async () => {
+  it("a read-only gateway rejects writes and serves reads", async () => {
     const shown = await FakeMesh.start({ readOnly: true });
 
     const asked = await Promise.all(
@@ -273,19 +274,19 @@ describe("what is not there", () => {
     expect(asked[1]?.json()).toMatchObject({ code: "read_only" });
   });
 
-  it("a method is answered 405 with those that are", async () => {
+  it("an unsupported method returns 405 with the allowed methods", async () => {
     const { is, headers } = await call("PUT", `/tasks/${UNKNOWN_ID}`);
 
     expect(is).toEqual([405, "method_not_allowed"]);
     expect(headers.allow).toBe("DELETE, GET, HEAD, PATCH");
   });
 
-  it("a path that is no percent-encoding is answered 400", async () => {
+  it("a path with invalid percent-encoding returns 400", async () => {
     expect((await call("GET", "/tasks/%zz")).is).toEqual([400, "malformed_request"]);
   });
 });
 
-describe("a node's refusal", () => {
+describe("a node's rejection", () => {
   it.each([
     ["unknown_type", 422, 0, undefined],
     ["overloaded", 503, 2_500, "3"],
@@ -313,7 +314,7 @@ describe("a node's refusal", () => {
   });
 });
 
-it("an error that nobody foresaw is masked", async () => {
+it("an unexpected error is masked", async () => {
   for (const node of mesh.nodes)
     node.refusal = problem("internal", 500, { message: "masked by the node" });
 
@@ -321,7 +322,7 @@ it("an error that nobody foresaw is masked", async () => {
   for (const node of mesh.nodes) node.refusal = undefined;
 });
 
-it("a body that ends early leaves nothing behind", async () => {
+it("a truncated body creates no task", async () => {
   const url = new URL(await mesh.listen());
   await new Promise<void>((resolve) => {
     const request = httpRequest({

@@ -1,4 +1,4 @@
-// GET /events: every change once, in order, whatever node it comes from.
+// Tests that GET /events delivers every change once and in order, whichever node serves it.
 import { afterEach, describe, expect, it } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import { positionAfter } from "../../src/rpc/calls/task-watch.js";
@@ -21,7 +21,7 @@ async function listening(options: FakeMeshOptions = {}): Promise<{ mesh: FakeMes
 
 interface Client {
   readonly status: number;
-  /** All that was received so far. */
+  /** Everything received so far. */
   readonly text: () => string;
   readonly hangUp: () => void;
 }
@@ -37,12 +37,12 @@ async function follow(url: string, headers: Record<string, string> = {}): Promis
       text += read.value;
     }
   };
-  // Hanging up is how a client ends.
+  // Disconnecting rejects the read, which is expected.
   read().catch(() => undefined);
   return { status: response.status, text: () => text, hangUp: () => controller.abort() };
 }
 
-/** Event ids of the changes that a client was told of. */
+/** Returns the IDs of the task events that a client has received. */
 function told(client: Client): readonly string[] {
   return [...client.text().matchAll(/^id: (.+)\nevent: task$/gm)].map(([, id]) => id ?? "");
 }
@@ -63,7 +63,7 @@ function tell(node: FakeNode, index: number, positions: readonly number[]): void
   node.watches.at(-1)?.write({ ...NO_CHANGE, index: index + 1, changes });
 }
 
-/** The node that serves the newest watch, once there are `count` in all. */
+/** Waits until there are `count` watches in total, and returns the node that serves the newest. */
 async function serving(target: FakeMesh, count: number): Promise<FakeNode> {
   const all = (): number => target.nodes.reduce((sum, { watches }) => sum + watches.length, 0);
   const open = (node: FakeNode): boolean => node.watches.at(-1)?.cancelled === false;
@@ -74,7 +74,7 @@ async function serving(target: FakeMesh, count: number): Promise<FakeNode> {
 }
 
 describe("GET /events", () => {
-  it("tells each change as an event with its place in the log", async () => {
+  it("sends each change as an event with its log position", async () => {
     const { mesh: target, url } = await listening();
     const client = await follow(`${url}/events?type=process&queue=default`);
     const node = await serving(target, 1);
@@ -91,7 +91,7 @@ describe("GET /events", () => {
     expect(node.watches[0]?.request).toMatchObject({ type: "process", queue: "default" });
   });
 
-  it("goes on behind the last change with another node when its node dies", async () => {
+  it("resumes on another node after the last change when its node dies", async () => {
     const { mesh: target, url } = await listening();
     const client = await follow(`${url}/events`);
     const first = await serving(target, 1);
@@ -107,7 +107,7 @@ describe("GET /events", () => {
     expect(told(client)).toEqual(["7-0", "7-1", "8-0"]);
   });
 
-  it("goes on where the client that comes back stopped, inside an entry too", async () => {
+  it("resumes from Last-Event-ID, even within an entry", async () => {
     const { mesh: target, url } = await listening();
 
     await follow(`${url}/events?from=3`, { "Last-Event-ID": "12-4" });
@@ -116,7 +116,7 @@ describe("GET /events", () => {
     expect(node.watches[0]?.request).toMatchObject({ fromIndex: 12, fromPosition: 5 });
   });
 
-  it("says where it goes on when the changes asked for are not kept any more", async () => {
+  it("sends a reset event if the requested changes are no longer retained", async () => {
     const { mesh: target, url } = await listening();
     for (const node of target.nodes) node.oldestIndex = 50;
 
@@ -128,7 +128,7 @@ describe("GET /events", () => {
     expect(client.text()).toContain('id: 49\nevent: reset\ndata: {"oldestIndex":50}');
   });
 
-  it("is over for the node when the client hangs up", async () => {
+  it("cancels the node's watch when the client disconnects", async () => {
     const { mesh: target, url } = await listening();
     const client = await follow(`${url}/events`);
     const node = await serving(target, 1);
@@ -138,7 +138,7 @@ describe("GET /events", () => {
     await until(() => node.watches[0]?.cancelled === true);
   });
 
-  it("takes a bounded number of clients, and the next when one has gone", async () => {
+  it("limits the number of clients, and accepts another after one leaves", async () => {
     const { mesh: target, url } = await listening({ limits: { eventClients: 1 } });
     const client = await follow(`${url}/events`);
     await serving(target, 1);
@@ -155,7 +155,7 @@ describe("GET /events", () => {
     ["?from=-1", {}, "from"],
     ["?colour=red", {}, "colour"],
     ["", { "Last-Event-ID": "yesterday" }, "Last-Event-ID"],
-  ])("refuses %s %o naming the field", async (query, headers, field) => {
+  ])("rejects %s %o and names the field", async (query, headers, field) => {
     const { url } = await listening();
 
     const response = await fetch(`${url}/events${query}`, { headers });
@@ -164,7 +164,7 @@ describe("GET /events", () => {
     expect(await response.json()).toMatchObject({ code: "invalid_field", field });
   });
 
-  it("is answered with 503 where no node can be reached", async () => {
+  it("returns 503 if no node is reachable", async () => {
     const { mesh: target, url } = await listening({ retryForMs: 0 });
     for (const node of target.nodes) node.kill();
 
@@ -182,7 +182,7 @@ describe("an event id", () => {
     ["", undefined],
     ["12-", undefined],
     ["1e3", undefined],
-  ])("%o leads on to %o", (id, position) => {
+  ])("%o resumes at %o", (id, position) => {
     expect(positionAfter(id)).toEqual(position);
   });
 });

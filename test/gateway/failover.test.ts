@@ -1,4 +1,4 @@
-// A submission stays one task whatever happens to the leader, and finds the next one.
+// Tests that a submission follows leader changes and creates exactly one task.
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import { GATEWAY_PEER, noImpairment } from "../../src/rpc/links/link-rule.js";
@@ -35,7 +35,7 @@ async function post(
 }
 
 describe("a submission", () => {
-  it("goes to the leader alone, and not marked as sent before", async () => {
+  it("goes only to the leader and is not marked as a resend", async () => {
     const target = await started();
 
     const { status } = await post(target);
@@ -60,7 +60,7 @@ describe("a submission", () => {
     expect(target.node("n2").submissions[0]?.items.map(({ id }) => id)).toEqual([body["id"]]);
   });
 
-  it("is sent again, marked, when the leader keeps it and dies before it answers", async () => {
+  it("is marked as a resend if the leader stores it and dies before responding", async () => {
     const target = await started();
     target.node("n1").behaviour = "keep_and_hang";
     const answer = post(target);
@@ -76,7 +76,7 @@ describe("a submission", () => {
     expect(new Set(target.submittedIds()).size).toBe(1);
   });
 
-  it("is sent again when the leader stands still without a word", async () => {
+  it("is resent if the leader stalls", async () => {
     const target = await started();
     target.node("n1").behaviour = "keep_and_hang";
     const answer = post(target);
@@ -102,7 +102,7 @@ describe("a submission", () => {
     expect(target.tasks.size).toBe(1);
   });
 
-  it("finds the nodes that it knew when the registry is empty", async () => {
+  it("uses the previously known nodes when the registry is empty", async () => {
     const target = await started();
     await post(target);
     target.directory.nodes = [];
@@ -113,7 +113,7 @@ describe("a submission", () => {
     expect((await post(target)).status).toBe(201);
   });
 
-  it("is answered 503 with Retry-After where no leader is elected in time", async () => {
+  it("returns 503 with Retry-After if no leader is elected in time", async () => {
     const target = await started({ retryForMs: 200 });
     target.depose();
 
@@ -126,14 +126,14 @@ describe("a submission", () => {
     expect(target.tasks.size).toBe(0);
   });
 
-  it("is answered 503 where no node can be reached", async () => {
+  it("returns 503 if no node is reachable", async () => {
     const target = await started({ retryForMs: 100 });
     for (const node of target.nodes) node.kill();
 
     expect(await post(target)).toMatchObject({ status: 503, body: { code: "no_node" } });
   });
 
-  it("is answered 503 outcome_unknown where the answer was lost for good", async () => {
+  it("returns 503 outcome_unknown if no response ever arrives", async () => {
     const target = await started({ nodes: 1, retryForMs: 1 });
     target.node("n1").behaviour = "keep_and_hang";
 
@@ -142,7 +142,7 @@ describe("a submission", () => {
 });
 
 describe("concurrent submissions", () => {
-  it("share few calls, and each gets its own task", async () => {
+  it("are batched into few calls, and each gets its own task", async () => {
     const target = await started();
     await post(target);
 
@@ -155,7 +155,7 @@ describe("concurrent submissions", () => {
     expect(target.node("n1").submissions.length).toBeLessThan(50);
   });
 
-  it("are split where they are more than one call takes", async () => {
+  it("are split if they exceed a call's item limit", async () => {
     const target = await started();
     const items = Array.from({ length: 2_500 }, (_, at) => ({ type: "process", data: at }));
 
@@ -163,12 +163,12 @@ describe("concurrent submissions", () => {
 
     expect(body["results"]).toHaveLength(2_500);
     const sizes = target.node("n1").submissions.map((call) => call.items.length);
-    // The first calls keep to the initial credit.
+    // The first calls stay within the initial credit.
     expect([sizes[0], Math.max(...sizes)]).toEqual([127, 893]);
     expect(target.tasks.size).toBe(2_500);
   });
 
-  it("are split where their data is more than one call takes", async () => {
+  it("are split if they exceed a call's size limit", async () => {
     const target = await started();
     const items = Array.from({ length: 6 }, () => ({ type: "process", data: "x".repeat(400_000) }));
 
@@ -178,8 +178,8 @@ describe("concurrent submissions", () => {
   });
 });
 
-describe("a change whose answer was lost", () => {
-  it("is told as done where the second try finds it done", async () => {
+describe("a change whose response was lost", () => {
+  it("succeeds if the retry finds it already applied", async () => {
     const target = await started();
     const { body } = await post(target);
     target.node("n1").behaviour = "keep_and_hang";
@@ -196,7 +196,7 @@ describe("a change whose answer was lost", () => {
     expect(response.json()).toMatchObject({ id: body["id"], status: "cancelled" });
   });
 
-  it("is not told as surely not done where the next node has no time for it", async () => {
+  it("returns outcome_unknown if the next leader is overloaded", async () => {
     const target = await started();
     const { body } = await post(target);
     target.node("n1").behaviour = "keep_and_hang";
@@ -214,7 +214,7 @@ describe("a change whose answer was lost", () => {
 });
 
 describe("a read that waits", () => {
-  it("goes on at another node when its own falls silent, and waits for what is left", async () => {
+  it("continues on another node for the remaining time if its node stops responding", async () => {
     const table = new LinkTable(1);
     const target = await started({ links: new OwnLinks(table, GATEWAY_PEER) });
     const { body } = await post(target);
@@ -238,7 +238,7 @@ describe("a read that waits", () => {
 });
 
 describe("a gateway whose clock is far from log time", () => {
-  it("learns how far from the first refusal, and sends the change anew", async () => {
+  it("learns the offset from the first rejection and resends the change", async () => {
     const target = await started();
     const { body } = await post(target);
     const logTimeMs = Date.now() + 3_600_000;

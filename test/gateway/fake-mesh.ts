@@ -1,4 +1,4 @@
-// A gateway in front of fake nodes that share one log, as a small library for tests.
+// A test fixture that runs a gateway in front of fake nodes that share one log.
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { pino } from "pino";
 import { configSchema } from "../../src/platform/config/schema.js";
@@ -24,9 +24,9 @@ export interface FakeMeshOptions {
   };
   readonly bounds?: Partial<ServerLimits>;
   readonly readOnly?: boolean;
-  /** Who may call it. Default: everybody. */
+  /** Access control. By default, everyone is allowed. */
   readonly access?: ServerOptions["access"];
-  /** Between the gateway and the nodes. */
+  /** The links between the gateway and the nodes. */
   readonly links?: OwnLinks;
 }
 
@@ -36,7 +36,7 @@ export class FakeMesh {
   readonly stopping = new AbortController();
   readonly nodes: readonly FakeNode[];
   readonly app: FastifyInstance;
-  /** What the registry says. */
+  /** The registry's contents. */
   readonly directory = {
     nodes: [] as NodeRecord[],
     formation: undefined,
@@ -48,7 +48,7 @@ export class FakeMesh {
   readonly #client: MeshClient;
   readonly #overview: Overview;
   #url: Promise<string> | undefined;
-  /** Answers that are not as /openapi.json has them. */
+  /** Responses that do not match /openapi.json. */
   readonly #undescribed: string[] = [];
 
   private constructor(options: FakeMeshOptions) {
@@ -93,7 +93,7 @@ export class FakeMesh {
     return found;
   }
 
-  /** From now on `id` leads, in a new term, and every node knows it. */
+  /** Makes `id` the leader in a new term on every node. */
   elect(id: string): void {
     const { address } = this.node(id);
     for (const node of this.nodes) {
@@ -103,7 +103,7 @@ export class FakeMesh {
     }
   }
 
-  /** Nobody leads. */
+  /** Leaves the mesh without a leader. */
   depose(): void {
     for (const node of this.nodes) {
       node.leader = { id: "", address: "" };
@@ -111,14 +111,14 @@ export class FakeMesh {
     }
   }
 
-  /** Ids of all items of all submissions that reached a node. */
+  /** Returns the IDs of all submitted items that reached a node. */
   submittedIds(): readonly string[] {
     return this.nodes.flatMap((node) =>
       node.submissions.flatMap(({ items }) => items.map(({ id }) => id)),
     );
   }
 
-  /** A URL at which the gateway listens. */
+  /** Starts listening if needed, and returns the gateway's URL. */
   listen(): Promise<string> {
     return (this.#url ??= this.app.listen({ host: "127.0.0.1", port: 0 }));
   }
@@ -132,10 +132,10 @@ export class FakeMesh {
     if (this.#undescribed.length > 0) throw new Error(this.#undescribed.join("\n"));
   }
 
-  /** Every test of the gateway is one of its reference, too. */
+  /** Checks each response against the API reference, so that every gateway test also tests the reference. */
   #holdToDescription(request: FastifyRequest, reply: FastifyReply, payload: unknown): void {
     const { url } = request.routeOptions;
-    // Files are no calls.
+    // Static files are not API calls.
     if (url === undefined || url.endsWith("*") || request.method === "HEAD") return;
     if (typeof payload !== "string") return;
     const difference = differenceFrom({

@@ -1,4 +1,4 @@
-// A node that speaks the real gRPC services and does what a test tells it to.
+// A fake node that serves the real gRPC services with scripted behaviour.
 import {
   Metadata,
   Server,
@@ -42,28 +42,28 @@ import { WhyTaskResponse } from "../../src/gen/mesh/v1/task_why.js";
 import { answer, type Callback, Rejection, refuse, unary } from "./fake-responses.js";
 import { payloadText } from "../../src/wire/payload.js";
 
-/** A message of a watch with nothing in it. */
+/** An empty watch message. */
 export const NO_CHANGE = WatchTasksResponse.decode(new Uint8Array());
 
-/** What a handler may do besides answering. */
+/** How the node's handlers behave. */
 export type Behaviour = "answer" | "not_leader" | "no_leader" | "hang" | "keep_and_hang";
 
 export class FakeNode {
   readonly submissions: SubmitTasksRequest[] = [];
   readonly reads: GetTaskRequest[] = [];
-  /** What changed a task. */
+  /** The operations that changed a task. */
   readonly changes: Operation[] = [];
   readonly lists: ListTasksRequest[] = [];
   readonly statistics: GetStatisticsRequest[] = [];
   readonly watches: ServerWritableStream<WatchTasksRequest, WatchTasksResponse>[] = [];
-  /** Watches from before it are refused. */
+  /** Watches that start before this index are rejected. */
   oldestIndex = 0;
-  /** Ids of reads that were held and whose caller hung up. */
+  /** The IDs of held reads whose caller disconnected. */
   readonly cancelledReads: string[] = [];
-  /** Set by a test for reads that wait. */
+  /** If true, reads never return. */
   holdReads = false;
   behaviour: Behaviour = "answer";
-  /** What the node knows of the leader. */
+  /** The leader known to this node. */
   leader: { readonly id: string; readonly address: string } = { id: "", address: "" };
   logTime: LogTime | undefined = {
     ...{ nowMs: 1_700_000_000_000, aheadMs: 2, refusedJumps: 1 },
@@ -72,18 +72,18 @@ export class FakeNode {
   members: readonly { readonly id: string; readonly address: string }[] = [];
   term = 1;
   redisConnected = true;
-  /** What it says of any task that it knows. */
+  /** The WhyTask response for any known task. */
   why = WhyTaskResponse.decode(new Uint8Array());
   workerState = WorkerState.ACTIVE;
-  /** Refuses the next change of a task (cancel, retry, drain, transfer, list). */
+  /** Rejects the next cancel, retry, drain, transfer or list call. */
   refusal: Problem | undefined;
   rejectionOfType = new Map<string, Problem>();
   readonly #server = new Server();
   port = 0;
 
   /**
-   * @param tasks shared by the nodes of a mesh, as their log is
-   * @param operations what each did to its task, shared likewise
+   * @param tasks shared by the nodes of a mesh, like their log
+   * @param operations the task that resulted from each operation, also shared
    */
   constructor(
     readonly id: string,
@@ -107,7 +107,7 @@ export class FakeNode {
     });
   }
 
-  /** Gone as by kill -9: connections are cut, new ones refused. */
+  /** Simulates kill -9 by closing all connections and refusing new ones. */
   kill(): void {
     this.#server.forceShutdown();
   }
@@ -310,7 +310,7 @@ export class FakeNode {
   }
 }
 
-/** A pending task as the queue would make it of the submission. */
+/** Returns the pending task that the queue would create for the submission. */
 export function taskOf(item: SubmitTaskRequest): Task {
   const nowMs = 1_700_000_000_000;
   return {
@@ -345,7 +345,7 @@ export function taskOf(item: SubmitTaskRequest): Task {
   };
 }
 
-/** Two steps of one queue, of which the first is not known. */
+/** Returns two steps for one queue, the first with unknown values. */
 function statisticsOf({ queue }: GetStatisticsRequest): GetStatisticsResponse {
   const one = TaskSeries.decode(new Uint8Array());
   const series = { ...one, pending: [NaN, 3], submitted: [NaN, 25], oldestWaitingMs: [NaN, 1_200] };

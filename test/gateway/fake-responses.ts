@@ -1,4 +1,4 @@
-// How a fake node answers a unary call: with a message, a refusal, or never.
+// Helpers that let a fake node respond to, reject or ignore a unary call.
 import { Metadata, type ServiceError, status } from "@grpc/grpc-js";
 import { PROBLEM_METADATA_KEY } from "../../src/rpc/transport/status.js";
 import { Problem } from "../../src/gen/mesh/v1/task_service.js";
@@ -27,7 +27,7 @@ export function refuse(code: string, httpStatus: number): never {
   throw new Rejection(problem(code, httpStatus));
 }
 
-/** A handler whose function answers, throws, or returns undefined to answer never. */
+/** Wraps a function as a unary handler. If it returns undefined, no response is sent. */
 export function unary<Request>(handle: (request: Request) => unknown) {
   return (call: { request: Request }, callback: Callback): void =>
     answer(callback, () => handle(call.request));

@@ -1,4 +1,4 @@
-// The gateway as a whole: found through a real registry, started, stopped, and started on a taken port.
+// Tests the whole gateway with a real registry: discovery, startup, shutdown and port conflicts.
 import { createServer } from "node:http";
 import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, expect, it } from "vitest";
@@ -49,7 +49,7 @@ const submit = (at: RunningGateway) =>
     headers: { "content-type": "application/json" },
   });
 
-it("takes a task for a node that registers after it has started", async () => {
+it("accepts a task through a node that registers after the gateway starts", async () => {
   gateway = await startGateway({ config: await configFor(), logger });
   const answer = submit(gateway);
   const registry = await bench.registry();
@@ -60,7 +60,7 @@ it("takes a task for a node that registers after it has started", async () => {
   await writer.stop();
 });
 
-it("goes on without Redis once it knows a node", async () => {
+it("continues without Redis once it knows a node", async () => {
   gateway = await startGateway({ config: await configFor(), logger });
   const registry = await bench.registry();
   const writer = registry.writer({ ...recordOf("n1"), address: node.address }, undefined);
@@ -74,7 +74,7 @@ it("goes on without Redis once it knows a node", async () => {
   await writer.stop();
 });
 
-it("says which port is taken", async () => {
+it("reports a port that is in use", async () => {
   const port = await freePort();
   const other = createServer();
   await new Promise<void>((resolve) => other.listen(port, "127.0.0.1", resolve));
@@ -83,7 +83,7 @@ it("says which port is taken", async () => {
   await new Promise((resolve) => other.close(resolve));
 });
 
-it("lets what is under way finish when it stops, and ends waits", async () => {
+it("finishes in-flight requests and aborts waits when it stops", async () => {
   gateway = await startGateway({ config: await configFor(), logger });
   const registry = await bench.registry();
   const writer = registry.writer({ ...recordOf("n1"), address: node.address }, undefined);

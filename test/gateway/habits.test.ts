@@ -1,4 +1,4 @@
-// Calls as scripts and HTTP libraries make them by habit.
+// Tests requests as scripts and HTTP libraries commonly send them.
 import { request } from "node:http";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
@@ -23,7 +23,7 @@ function becomes(id: string, status: TaskStatus): void {
   if (task !== undefined) mesh.tasks.set(id, { ...task, status });
 }
 
-/** Sends these headers and nothing behind them. */
+/** Sends these headers without a body. */
 function postNothing(path: string, headers: Record<string, string>): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
     request(url + path, { method: "POST", headers }, (response) => {
@@ -44,14 +44,14 @@ describe("a POST without a body", () => {
       { "content-type": "text/plain;charset=UTF-8", "content-length": "0" },
     ],
     ["Go's http.Post", { "content-type": "application/json", "content-length": "0" }],
-  ])("is taken as %s sends it", async (_, headers) => {
+  ])("is accepted as %s sends it", async (_, headers) => {
     const id = await submitted();
     becomes(id, TaskStatus.DEAD);
 
     expect(await postNothing(`/tasks/${id}/retry`, headers)).toBe(200);
   });
 
-  it("is still refused where a body is needed, or another one comes", async () => {
+  it("is still rejected if a body is required, as is an unsupported body", async () => {
     expect(await postNothing("/tasks", { "content-length": "0" })).toBe(400);
     const body = "type=process";
     const form = { "content-type": "application/x-www-form-urlencoded" };
@@ -60,8 +60,8 @@ describe("a POST without a body", () => {
   });
 });
 
-describe("a wait that is longer than one read may take", () => {
-  it("names the call that goes on, with the time that is left", async () => {
+describe("a wait that exceeds the limit for one read", () => {
+  it("links to the next call with the remaining time", async () => {
     const id = await submitted();
 
     const answer = await mesh.app.inject(`/tasks/${id}?wait=1s&consistency=linearizable`);
@@ -72,7 +72,7 @@ describe("a wait that is longer than one read may take", () => {
     expect((await mesh.app.inject(next)).statusCode).toBe(200);
   });
 
-  it("names none once the task has ended, or where the time was enough", async () => {
+  it("has no link if the task has finished or the wait fits within the limit", async () => {
     const id = await submitted();
     expect((await mesh.app.inject(`/tasks/${id}?wait=50ms`)).headers["link"]).toBeUndefined();
     becomes(id, TaskStatus.COMPLETED);

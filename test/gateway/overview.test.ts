@@ -1,4 +1,4 @@
-// The overview's parts: happenings of several nodes in one order, what is remembered, and what a frame shows.
+// Tests the overview's event ordering across nodes, its timeline and its frames.
 import { describe, expect, test } from "vitest";
 import type { FrameContent, EventContent } from "../../src/contract/resources/overview.js";
 import { leadershipOf } from "../../src/gateway/overview/build-frame.js";
@@ -40,8 +40,8 @@ function linkCut(from: string, to: string): NodeHappening["kind"] {
   return { $case: "linkChanged", value: { rule } };
 }
 
-describe("happenings of several nodes", () => {
-  test("are told by when they happened, not by when they were heard", () => {
+describe("events from several nodes", () => {
+  test("are ordered by when they happened, not when they arrived", () => {
     const unsettled = new Unsettled();
     for (const atMs of [30, 10, 20]) unsettled.add(happened(atMs));
 
@@ -50,7 +50,7 @@ describe("happenings of several nodes", () => {
     expect(unsettled.take(LATER)).toEqual([]);
   });
 
-  test("tell once of a link that was cut both ways", () => {
+  test("report a link cut in both directions once", () => {
     const unsettled = new Unsettled();
     for (const [nodeId, to] of [
       ["n1", "n2"],
@@ -68,14 +68,14 @@ describe("happenings of several nodes", () => {
   });
 });
 
-describe("what is remembered", () => {
+describe("the timeline", () => {
   const read = async (timeline: Timeline, after?: string): Promise<string[]> => {
     const reading = timeline.follow(after, new AbortController().signal)[Symbol.asyncIterator]();
     const { value } = (await reading.next()) as IteratorYieldResult<string>;
     return Array.from(value.matchAll(/^id: (\S+)$/gm), ([, id = ""]) => id);
   };
 
-  test("goes on behind an id of this gateway, and begins anew behind one of another", async () => {
+  test("resumes after this gateway's ID, and restarts after another gateway's", async () => {
     const timeline = new Timeline();
     for (const atMs of [1, 2, 3]) timeline.addEvent(happened(Date.now() + atMs));
     const [first, ...others] = await read(timeline);
@@ -84,17 +84,17 @@ describe("what is remembered", () => {
     expect(await read(timeline, "abc-2")).toEqual([first, ...others]);
   });
 
-  test("keeps of frames that differ in figures alone one every two seconds", async () => {
+  test("keeps one frame every two seconds if only the numbers differ", async () => {
     const timeline = new Timeline();
     const startMs = Date.now();
     for (let at = 0; at <= 20; at += 1) timeline.addFrame(frame({ atMs: startMs + at * 250 }), "a");
     timeline.addFrame(frame({ atMs: startMs + 5_100 }), "another leads");
 
-    // 0, 2.0 and 4.0 s, the last of its kind, and the one that differs.
+    // The frames at 0, 2 and 4 s, the last similar frame, and the different one.
     expect(await read(timeline)).toHaveLength(5);
   });
 
-  test("is handed over in pieces: who reads slowly has little kept for it", async () => {
+  test("is sent in pieces, so that little is buffered for a slow reader", async () => {
     const timeline = new Timeline();
     const text = "x".repeat(40_000);
     for (let at = 0; at < 3; at += 1) timeline.addEvent({ ...happened(Date.now()), text });
@@ -106,7 +106,7 @@ describe("what is remembered", () => {
     expect(pieces.map((piece) => piece.match(/^event/gm)?.length)).toEqual([2, 1]);
   });
 
-  test("is what happened within ten minutes", async () => {
+  test("keeps only the last ten minutes", async () => {
     const timeline = new Timeline();
     timeline.addEvent(happened(Date.now() - 700_000));
     timeline.addEvent(happened(Date.now()));
@@ -116,7 +116,7 @@ describe("what is remembered", () => {
 });
 
 describe("a frame", () => {
-  test("believes the newest term: a leader that is cut off only believes to lead", () => {
+  test("follows the newest term and ignores a partitioned leader", () => {
     const standing = (term: number, leaderId: string) => ({
       standing: { ...NOBODY, term, leaderId },
       silentForMs: undefined,
@@ -132,7 +132,7 @@ describe("a frame", () => {
     });
   });
 
-  test("differs from the one before by what no node tells of itself", () => {
+  test("yields events for changes that no node reports", () => {
     const degraded = { status: "degraded", reasons: [{ code: "x", message: "it rains" }] } as const;
     const redis = { connected: false, appliedIndex: 1, error: "down" };
 
@@ -143,7 +143,7 @@ describe("a frame", () => {
     ]);
   });
 
-  test("has rates over a second or more, which go on when another process counts", () => {
+  test("measures rates over at least a second, and keeps them when the counting process changes", () => {
     const rates = new TaskRates();
     const counted = (submitted: number): NodeStanding => ({
       ...NOBODY,
@@ -158,7 +158,7 @@ describe("a frame", () => {
   });
 });
 
-test("GET /overview refuses what is no id of it, and says where there is nothing yet", async () => {
+test("GET /overview rejects an invalid ID, and returns 503 before the first frame", async () => {
   const mesh = await FakeMesh.start();
   const headers = { accept: "application/json" };
 

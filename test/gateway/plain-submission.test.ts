@@ -18,7 +18,7 @@ const VALUES = [...TEXTS, ...NUMBERS, null, true, undefined, [], ["a"], {}, { a:
 const FIELDS = [...Object.keys(submission.shape), "unknown", "__proto__", "constructor"];
 
 describe("isPlainSubmission", () => {
-  it.each(FIELDS)("takes no %s that the schema refuses or changes", (field) => {
+  it.each(FIELDS)("accepts no %s that the schema rejects or changes", (field) => {
     for (const value of VALUES) {
       const body: unknown = Object.fromEntries([
         ["type", "a"],
@@ -28,7 +28,7 @@ describe("isPlainSubmission", () => {
     }
   });
 
-  it("takes what most clients send", () => {
+  it("accepts typical submissions", () => {
     const body = { type: "email", data: { to: "a" }, queue: "mails", priority: "high", delayMs: 5 };
     expect(isPlainSubmission(body)).toBe(true);
     expect(isPlainSubmission({ ...body, idempotencyKey: "a", uniqueKey: "b", priority: 9 })).toBe(

@@ -1,4 +1,4 @@
-// The gateway and the node check the same bounds: what one takes the other does not refuse.
+// Tests that the gateway and the node enforce the same limits.
 import { ulid } from "ulid";
 import { expect, test } from "vitest";
 import { SUBMISSION_LIMITS as MAX } from "../../src/contract/input/request-limits.js";
@@ -32,7 +32,7 @@ const bounds: readonly (readonly [string, (past: number) => object])[] = [
   ["backoff", (past) => ({ backoff: { ...context.backoff, maxMs: MAX.attemptMs + past } })],
 ];
 
-test.each(bounds)("%s is taken up to its bound, and refused past it, by both", (_field, body) => {
+test.each(bounds)("both accept %s up to its limit and reject it beyond", (_field, body) => {
   expect(() => atGateway(body(0))).not.toThrow();
   expect(() => atNode(body(0))).not.toThrow();
   expect(() => atGateway(body(1))).toThrow();

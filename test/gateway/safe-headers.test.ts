@@ -1,4 +1,4 @@
-// What browsers are told of the gateway's answers.
+// Tests the security headers of the gateway's responses.
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { FakeMesh } from "./fake-mesh.js";
 
@@ -11,7 +11,7 @@ beforeAll(async () => {
 afterAll(() => mesh.close());
 
 it.each(["/", "/docs", "/tasks", "/nowhere", "/health/live"])(
-  "%s is taken for what it says it is, and read by no other page",
+  "%s forbids MIME sniffing and cross-origin reads",
   async (url) => {
     const headers = { origin: "https://elsewhere.example", accept: "text/html" };
     const answer = await mesh.app.inject({ url, headers });
@@ -27,7 +27,7 @@ it.each(["/", "/docs", "/tasks", "/nowhere", "/health/live"])(
   },
 );
 
-it("a page of others is not asked in before it sends what may change something", async () => {
+it("a CORS preflight request is rejected", async () => {
   const headers = {
     origin: "https://elsewhere.example",
     "access-control-request-method": "POST",
@@ -39,7 +39,7 @@ it("a page of others is not asked in before it sends what may change something",
   expect(answer.headers["access-control-allow-origin"]).toBeUndefined();
 });
 
-it("pages cannot be put into a frame, and run no script but their own", async () => {
+it("pages cannot be framed and run only their own scripts", async () => {
   for (const url of ["/", "/docs", "/docs/grpc"]) {
     const { headers } = await mesh.app.inject({ url, headers: { accept: "text/html" } });
     const policy = String(headers["content-security-policy"]);

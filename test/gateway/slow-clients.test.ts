@@ -1,4 +1,4 @@
-// Clients that send or read slowly, against the server as it is: they are ended, and others are served.
+// Tests that the real server disconnects slow senders and readers while it serves other clients.
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { afterEach, expect, test, vi } from "vitest";
@@ -19,7 +19,7 @@ async function listening(options: FakeMeshOptions): Promise<URL> {
   return new URL(await mesh.listen());
 }
 
-/** A connection that reads nothing of itself. */
+/** Opens a connection without reading from it. */
 async function connection(url: URL): Promise<Socket> {
   const socket = connect(Number(url.port), url.hostname);
   sockets.push(socket);
@@ -34,7 +34,7 @@ async function submit(url: URL): Promise<number> {
   return (await fetch(new URL("/tasks", url), { method: "POST", body, headers })).status;
 }
 
-/** Asks for an answer of some megabytes, by a batch whose data comes back, and does not read it. */
+/** Requests a response of several megabytes, through a batch whose data is echoed, and does not read it. */
 async function batchUnread(url: URL): Promise<Socket> {
   const socket = await connection(url);
   const body = JSON.stringify(
@@ -48,7 +48,7 @@ async function batchUnread(url: URL): Promise<Socket> {
   return socket;
 }
 
-/** How a connection ends whose answer is read from now on: the bytes, and whether all came. */
+/** Reads the rest of the response, and returns its size and whether it is complete. */
 async function rest(socket: Socket): Promise<{ readonly bytes: number; readonly whole: boolean }> {
   let text = "";
   socket.on("data", (data: Buffer) => (text += data.toString("latin1")));
@@ -60,7 +60,7 @@ async function rest(socket: Socket): Promise<{ readonly bytes: number; readonly 
   return { bytes: bytes(), whole: bytes() === announced() };
 }
 
-test("a request that does not come in time is ended then, small as it is", async () => {
+test("an incomplete request times out, even if it is small", async () => {
   const url = await listening({ bounds: { requestMs: 200 } });
   const socket = await connection(url);
   let heard = "";
@@ -74,7 +74,7 @@ test("a request that does not come in time is ended then, small as it is", async
   expect(await submit(url)).toBe(201);
 });
 
-test("a large answer is read whole by a client that takes its time", async () => {
+test("a slow client can read all of a large response", async () => {
   const url = await listening({});
   const socket = await batchUnread(url);
   await vi.waitFor(() => expect(mesh?.tasks.size).toBe(24), 10_000);
@@ -85,7 +85,7 @@ test("a large answer is read whole by a client that takes its time", async () =>
   expect(bytes).toBeGreaterThan(12 * MIB);
 });
 
-test("a large answer of which nothing is taken is cut off", async () => {
+test("a large response that is not read is aborted", async () => {
   const url = await listening({ bounds: { stallMs: 200 } });
   const socket = await batchUnread(url);
   await vi.waitFor(async () => expect(await connections()).toBe(0), 10_000);
@@ -93,12 +93,12 @@ test("a large answer of which nothing is taken is cut off", async () => {
   expect((await rest(socket)).whole).toBe(false);
 });
 
-test("answers that are too much together give way to new ones, the eldest first", async () => {
+test("unread responses over the memory budget are aborted, oldest first", async () => {
   const url = await listening({ limits: { bodiesBytes: 20 * MIB }, bounds: { waitLimitMs: 0 } });
   const eldest = await batchUnread(url);
   await vi.waitFor(() => expect(mesh?.tasks.size).toBe(24), 10_000);
   const next = await batchUnread(url);
-  // The second answer is large, too, once it is there: before that the first may be read in peace.
+  // Wait until the second large response exists. Until then, the first could still be read in full.
   await vi.waitFor(async () => expect(await connections()).toBe(1), 10_000);
 
   expect((await rest(eldest)).whole).toBe(false);

@@ -1,4 +1,4 @@
-// GET /statistics as a client sees it.
+// Tests GET /statistics.
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { FakeMesh } from "./fake-mesh.js";
 
@@ -9,7 +9,7 @@ beforeEach(async () => {
 afterEach(() => mesh.close());
 
 describe("the statistics", () => {
-  it("are time series, with null where nothing is known and counts by the second", async () => {
+  it("are time series with per-second rates, and null for unknown values", async () => {
     const response = await mesh.app.inject("/statistics");
 
     expect(response.json()).toMatchObject({
@@ -26,7 +26,7 @@ describe("the statistics", () => {
     });
   });
 
-  it("are asked for as far back as the client wants, for one queue or type", async () => {
+  it("can be requested for a window and for one queue or type", async () => {
     await mesh.app.inject("/statistics");
     await mesh.app.inject("/statistics?window=5m&queue=mail");
     await mesh.app.inject("/statistics?window=90s&type=resize");
@@ -39,7 +39,7 @@ describe("the statistics", () => {
   });
 
   it.each(["window=2h", "window=soon", "queue=%20", "type=", "step=1"])(
-    "are refused for %s, naming the field",
+    "are rejected for %s, naming the field",
     async (query) => {
       const response = await mesh.app.inject(`/statistics?${query}`);
 

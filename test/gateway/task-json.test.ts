@@ -55,7 +55,7 @@ const OTHER: Required<Task> = {
 };
 
 it.each(Object.keys(OTHER) as (keyof Task)[])(
-  "a task that differs from the one before in %s alone is written as it is",
+  "a task that differs from the previous one only in %s is serialized correctly",
   (field) => {
     const changed = { ...TASK, [field]: OTHER[field] };
     taskJson({ ...TASK, createdAtMs: 1 });

@@ -1,4 +1,4 @@
-// The task calls as a client sees them.
+// Tests the HTTP routes for tasks.
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { AttemptOutcome, BackoffType, type Task, TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import { TaskOrder } from "../../src/gen/mesh/v1/task_selection.js";
@@ -28,7 +28,7 @@ async function submitted(): Promise<string> {
 }
 
 describe("POST /tasks", () => {
-  it("answers 201 with the place of the task and the task, every field named", async () => {
+  it("returns 201 with the task's location and all its fields", async () => {
     const response = await post({ type: "process", data: "Hello World" });
 
     const task = response.json<Record<string, unknown>>();
@@ -57,7 +57,7 @@ describe("POST /tasks", () => {
     });
   });
 
-  it("carries every option to the node", async () => {
+  it("passes every option to the node", async () => {
     await post({
       type: "process",
       data: { ms: 5 },
@@ -90,13 +90,13 @@ describe("POST /tasks", () => {
     ["high", 8],
     [0, 0],
     [9, 9],
-  ])("takes the priority %s as %i", async (given, expected) => {
+  ])("maps the priority %s to %i", async (given, expected) => {
     await post({ type: "process", priority: given });
 
     expect(lastItem()?.priority).toBe(expected);
   });
 
-  it("gives the same task for the same Idempotency-Key, with 200", async () => {
+  it("returns 200 and the same task for the same Idempotency-Key", async () => {
     const first = await post({ type: "process" }, { "idempotency-key": "same" });
     const second = await post({ type: "process", idempotencyKey: "same" });
 
@@ -109,7 +109,7 @@ describe("POST /tasks", () => {
     ["nothing", { type: "process", data: { b: [1], a: null } }, undefined],
     ["its data", { type: "process", data: { a: null, b: [2] } }, ["data"]],
     ["its type and data", { type: "resize" }, ["type", "data"]],
-  ])("says of a known Idempotency-Key that the task differs in %s", async (_, again, differs) => {
+  ])("reports that the task of a known Idempotency-Key differs in %s", async (_, again, differs) => {
     const body = { type: "process", data: { a: null, b: [1] }, idempotencyKey: "same" };
     const first = await post(body);
     const second = await post({ ...again, idempotencyKey: "same" });
@@ -128,7 +128,7 @@ describe("POST /tasks", () => {
     },
   );
 
-  it("keeps a key that would poison a prototype as plain data", async () => {
+  it("keeps a prototype pollution key as plain data", async () => {
     const response = await mesh.app.inject({
       method: "POST",
       url: "/tasks",
@@ -151,7 +151,7 @@ describe("POST /tasks", () => {
 });
 
 describe("GET /tasks/{id}", () => {
-  it("shows a task that ended, with its attempts", async () => {
+  it("returns a finished task with its attempts", async () => {
     const id = await submitted();
     const before = mesh.tasks.get(id);
     if (before === undefined) throw new Error("not kept");
@@ -203,7 +203,7 @@ describe("GET /tasks/{id}", () => {
     });
   });
 
-  it("asks for a state that holds the client's own submission", async () => {
+  it("reads from a state that includes the client's own submission", async () => {
     const id = await submitted();
 
     await get(`/tasks/${id}`);
@@ -224,11 +224,11 @@ describe("GET /tasks/{id}", () => {
     const read = mesh.nodes.flatMap(({ reads }) => reads).find((request) => request.id === id);
     expect(read?.linearizable).toBe(true);
     expect(read?.waitMs).toBeLessThanOrEqual(waitMs);
-    // What has passed meanwhile is taken off; of another unit it would be far from it.
+    // Elapsed time is subtracted. A wrong unit would be much further off.
     expect(read?.waitMs).toBeGreaterThan(waitMs / 10);
   });
 
-  it("gives up a wait whose client hung up", async () => {
+  it("cancels a wait when the client disconnects", async () => {
     const url = await mesh.listen();
     const id = await submitted();
     const reads = () => mesh.nodes.flatMap((node) => node.reads).filter((read) => read.id === id);
@@ -248,7 +248,7 @@ describe("GET /tasks/{id}", () => {
 });
 
 describe("the other task calls", () => {
-  it("list with the filters passed on", async () => {
+  it("list tasks and pass on the filters", async () => {
     await submitted();
 
     const response = await get(
@@ -280,14 +280,14 @@ describe("the other task calls", () => {
     ["from=yesterday", "from"],
     ["order=any", "order"],
     ["q=", "q"],
-  ])("refuse %s and name %s", async (query, field) => {
+  ])("reject %s and name %s", async (query, field) => {
     const response = await get(`/tasks?${query}`);
 
     expect(response.statusCode).toBe(422);
     expect(response.json()).toMatchObject({ code: "invalid_field", field });
   });
 
-  it("cancel and run again", async () => {
+  it("cancel and retry a task", async () => {
     const id = await submitted();
 
     const cancelled = await mesh.app.inject({ method: "DELETE", url: `/tasks/${id}` });

@@ -1,5 +1,5 @@
-// Text that is not well formed is refused wherever it comes in over HTTP, and well-formed text is kept
-// as it was meant: two keys that differ stay two.
+// Tests that ill-formed text is rejected everywhere in an HTTP request, and that well-formed text is preserved,
+// so that distinct keys stay distinct.
 import { request as httpRequest } from "node:http";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { FakeMesh } from "./fake-mesh.js";
@@ -11,7 +11,7 @@ beforeAll(async () => {
 afterAll(() => mesh.close());
 beforeEach(() => mesh.tasks.clear());
 
-/** Sends the bytes as they are, and every header as often as it is given. */
+/** Sends raw bytes, and repeats a header for each of its values. */
 async function send(
   method: string,
   path: string,
@@ -31,7 +31,7 @@ async function send(
       });
     });
     request.on("error", reject);
-    // As bytes: Node would write the headers in the encoding of a text that goes with them.
+    // With a string body, Node.js would write the headers in the body's encoding.
     request.end(Buffer.from(body));
   });
 }
@@ -39,10 +39,10 @@ async function send(
 const submitWithKey = (key: string | string[]) =>
   send("POST", "/tasks", '{"type":"process"}', { "idempotency-key": key });
 
-/** How a client puts UTF-8 into a header: one character for each byte. */
+/** Encodes UTF-8 for a header as a client does, with one character per byte. */
 const asHeader = (text: string): string => Buffer.from(text).toString("latin1");
 
-describe("half of a surrogate pair", () => {
+describe("an unpaired surrogate", () => {
   it.each([
     ["idempotencyKey", '{"type":"process","idempotencyKey":"x\\ud800"}'],
     ["uniqueKey", '{"type":"process","uniqueKey":"x\\ud801"}'],
@@ -50,14 +50,14 @@ describe("half of a surrogate pair", () => {
     ["requires.1", '{"type":"process","requires":["a","\\ud800"]}'],
     ["data.a.0", '{"type":"process","data":{"a":["\\ud800"]}}'],
     ["data.\uFFFD", '{"type":"process","data":{"\\ud800":1}}'],
-  ])("is answered 422 naming %s", async (field, task) => {
+  ])("returns 422 naming %s", async (field, task) => {
     const { status, body } = await send("POST", "/tasks", task);
 
     expect([status, body["code"], body["field"]]).toEqual([422, "invalid_field", field]);
     expect(mesh.tasks.size).toBe(0);
   });
 
-  it("is answered 422 in a schedule", async () => {
+  it("returns 422 in a schedule", async () => {
     const schedule = '{"cron":"* * * * *","task":{"type":"process","data":"\\ud800"}}';
 
     const { status, body } = await send("PUT", "/schedules/s", schedule);
@@ -65,7 +65,7 @@ describe("half of a surrogate pair", () => {
     expect([status, body["field"]]).toEqual([422, "task.data"]);
   });
 
-  it("refuses its item of a batch alone", async () => {
+  it("fails only its own item in a batch", async () => {
     const { body } = await send(
       "POST",
       "/tasks/batch",
@@ -80,12 +80,12 @@ describe("half of a surrogate pair", () => {
   });
 });
 
-describe("JSON that would come back as something else", () => {
+describe("JSON that would not round-trip", () => {
   it.each([
     ["1e999", "data.n is outside the supported number range"],
     ["9007199254740993", "data.n is outside the safe integer range"],
     ['{"a":1,"a":2}', 'data.n has a duplicate key "a"'],
-  ])("is answered 400: %s", async (json, said) => {
+  ])("returns 400: %s", async (json, said) => {
     const { status, body } = await send(
       "POST",
       "/tasks",
@@ -103,7 +103,7 @@ describe("a control character", () => {
     ["idempotencyKey", '{"type":"process","idempotencyKey":"a\\u0000"}'],
     ["uniqueKey", '{"type":"process","uniqueKey":"a\\n"}'],
     ["requires.0", '{"type":"process","requires":["\\u0085"]}'],
-  ])("in a name or a key is answered 422: %s", async (field, task) => {
+  ])("in a name or a key returns 422: %s", async (field, task) => {
     const { status, body } = await send("POST", "/tasks", task);
 
     expect([status, body["field"]]).toEqual([422, field]);
@@ -120,8 +120,8 @@ describe("a control character", () => {
   });
 });
 
-describe("the header Idempotency-Key", () => {
-  it("is read as UTF-8, and so is the same key as in a body", async () => {
+describe("the Idempotency-Key header", () => {
+  it("is read as UTF-8 and matches the same key in a body", async () => {
     const { body } = await submitWithKey(asHeader("clé"));
     const again = await send("POST", "/tasks", '{"type":"process","idempotencyKey":"clé"}');
 
@@ -133,7 +133,7 @@ describe("the header Idempotency-Key", () => {
     ["in another encoding", "cl\u00e9", /UTF-8/],
     ["given twice", ["a1", "b1"], /only once/],
     ["with a control character", asHeader("a\u0085"), /control/],
-  ])("is answered 422 %s", async (_what, key, said) => {
+  ])("returns 422 %s", async (_what, key, said) => {
     const { status, body } = await submitWithKey(key);
 
     expect([status, body["field"]]).toEqual([422, "Idempotency-Key"]);
@@ -142,7 +142,7 @@ describe("the header Idempotency-Key", () => {
   });
 });
 
-it("the headers of a request are all read, however many fit: none behind them is dropped", async () => {
+it("no header is dropped from a request with thousands of headers", async () => {
   const many = Object.fromEntries(Array.from({ length: 2_100 }, (_, at) => [at.toString(36), ""]));
   const first = await send("POST", "/tasks", '{"type":"process"}', {
     ...many,
@@ -162,17 +162,17 @@ describe("a query", () => {
     ["/tasks?%ff=1", "%ff"],
     ["/dead-letters?type=%c3", "type"],
     ["/tasks?type=a%00", "type"],
-  ])("that is no UTF-8, or has a control character, is answered 422: %s", async (path, field) => {
+  ])("with invalid UTF-8 or a control character returns 422: %s", async (path, field) => {
     const { status, body } = await send("GET", path, "");
 
     expect([status, body["code"], body["field"]]).toEqual([422, "invalid_field", field]);
   });
 
-  it("in UTF-8 is taken", async () => {
+  it("in UTF-8 is accepted", async () => {
     expect((await send("GET", "/tasks?type=%c3%a9", "")).status).toBe(200);
   });
 });
 
-it("a path that is no UTF-8 is answered 400", async () => {
+it("a path with invalid UTF-8 returns 400", async () => {
   expect((await send("POST", "/workers/%ff/drain", "")).status).toBe(400);
 });

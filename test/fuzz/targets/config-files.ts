@@ -1,4 +1,4 @@
-// The config file, as people and templates write it: every fault is told by its name and place.
+// Fuzzes the config file. Every error must be reported as a `ConfigError` with its name and location.
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";

@@ -1,4 +1,5 @@
-// When a schedule comes true: every expression is refused by name, or has a next time in bounded time.
+// Fuzzes cron expressions. Each must be rejected with a known error or yield its next occurrence in bounded
+// time.
 import { QueueError } from "../../../src/contract/errors.js";
 import { nextOccurrence } from "../../../src/queue/schedules/cron.js";
 import { oddText, spoiledText } from "../odd-values.js";

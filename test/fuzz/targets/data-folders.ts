@@ -1,5 +1,5 @@
-// A data folder whose files are not as they were written: it is refused by name, or holds a part of the log that
-// was written, from its beginning on.
+// Fuzzes the files of a data directory. It must be rejected with a known error or contain a prefix of the
+// written log.
 import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";

@@ -1,5 +1,5 @@
-// Every method that a client may call on a node, with messages that are well formed and make no sense, and with
-// bytes that are no message: each is answered or refused with a status that says whose fault it is.
+// Fuzzes every client method of a node with nonsensical messages and malformed bytes. Each call must succeed or
+// fail with a status that attributes the error correctly.
 import { Client, credentials, Metadata, type ServiceError, status } from "@grpc/grpc-js";
 import type { DescMethod } from "@bufbuild/protobuf";
 import { GRPC_RIGHTS } from "../../../src/security/access/grpc-calls.js";
@@ -9,9 +9,12 @@ import { base64, spoiledBytes } from "../odd-values.js";
 import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";
 
 const GIVE_UP_MS = 1_000;
-/** Streams that are taken back on one connection: past a thousand, and 33 a second, a node ends it as a flood. */
+/**
+ * Reconnect after this many cancelled streams. A node treats more than 1,000, plus 33 per second, as a flood
+ * and closes the connection.
+ */
 const STREAMS_OF_CONNECTION = 500;
-/** These would rightly end the mesh of one node that is tried. */
+/** These would legitimately take down the single-node mesh under test. */
 const DEADLY = /Drain|SetLink/;
 
 interface Input {
@@ -77,7 +80,7 @@ function hasRequestStream({ methodKind }: DescMethod): boolean {
   return methodKind === "client_streaming" || methodKind === "bidi_streaming";
 }
 
-/** What cannot be read is an internal error to gRPC itself. */
+/** gRPC itself reports a request that it cannot decode as INTERNAL. */
 function isOurFault({ code, details }: ServiceError): boolean {
   if (code === status.INTERNAL) return !details.startsWith("Error deserializing request");
   return code === status.UNKNOWN || code === status.DATA_LOSS || code === status.UNIMPLEMENTED;

@@ -1,5 +1,5 @@
-// Every call of the gateway with a path, parameters, headers and a body that are not quite right, and bytes that are no
-// HTTP: each is answered or refused with a problem, never by an error of the gateway's own.
+// Fuzzes every gateway route with corrupted paths, parameters, headers and bodies, and with bytes that are not
+// HTTP. Each call must succeed or return a problem document, never an internal error.
 import { once } from "node:events";
 import { connect } from "node:net";
 import { openApi } from "../../../src/gateway/openapi/document.js";
@@ -11,9 +11,9 @@ import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";
 
 const GIVE_UP_MS = 10_000;
 const SILENCE_MS = 100;
-/** These would rightly end the mesh of one node that is tried. */
+/** These would legitimately take down the single-node mesh under test. */
 const DEADLY = /drain|chaos/;
-/** These wait, as they are asked to. */
+/** These parameters make a call wait. */
 const PATIENT = ["wait", "timeout"];
 
 interface Call {
@@ -93,7 +93,7 @@ async function call(url: string, { method, path, headers, body }: Call): Promise
   if (answer.status === 500 || !isProblem) throw new Nonsense(`${answer.status}: ${text}`);
 }
 
-/** The gateway answers, hangs up or waits for more; that it lives is seen by the calls that follow. */
+/** The gateway may respond, disconnect or wait for more bytes. Later calls show that it is still alive. */
 async function speak(port: number, bytes: Uint8Array): Promise<void> {
   const socket = connect(port, "127.0.0.1");
   socket.on("error", () => undefined);

@@ -1,4 +1,4 @@
-// What the Lua scripts answer, as a Redis would have it that is not ours, or not well.
+// Fuzzes the replies of the Lua scripts, as a foreign or faulty Redis might return them.
 import {
   MalformedPacked,
   type Packed,
@@ -10,7 +10,7 @@ import { type FuzzTarget, mayReject, Nonsense, type OpenTarget } from "../target
 
 interface Input {
   readonly bytes: string;
-  /** What was written, where nothing was spoilt. */
+  /** The encoded text, if the bytes were not corrupted. */
   readonly text?: string;
 }
 

@@ -1,5 +1,5 @@
-// What a peer sends, from its bytes into the core: garbage is refused before it, and the core stops only
-// where a member breaks a promise that the whole of Raft stands on.
+// Fuzzes peer messages from their bytes to the Raft core. Malformed input must be rejected before the core,
+// which may stop only if a member violates a Raft invariant.
 import { ExchangeRequest } from "../../../src/gen/raft/v1/raft.js";
 import { MalformedRaftMessage } from "../../../src/rpc/transport/errors.js";
 import { encodeExchange, receivedExchange } from "../../../src/node/transport/raft-codec.js";
@@ -18,7 +18,7 @@ import { A, B, C, elect, start, work } from "../../support/raft-lone-server.js";
 import { base64, oddNumber, spoiledBytes } from "../odd-values.js";
 import type { FuzzTarget, OpenTarget } from "../target.js";
 
-/** Members that say these things have lost what they acknowledged, or are not of this cluster. */
+/** These errors mean that a member has lost acknowledged state or belongs to another cluster. */
 const BROKEN_PROMISES =
   /two leaders in term|conflicts with the committed entry|acknowledged entries are lost|past the leader's log/;
 
@@ -66,7 +66,7 @@ export const raftMessages: FuzzTarget = {
 
 const NOTHING = { meshId: MESH, introduction: undefined, clock: undefined };
 
-/** The stream ends where gRPC cannot read a message. */
+/** gRPC closes the stream if it cannot decode a message. */
 function read(bytes: Uint8Array): ExchangeRequest | undefined {
   try {
     return ExchangeRequest.decode(bytes);
@@ -75,7 +75,7 @@ function read(bytes: Uint8Array): ExchangeRequest | undefined {
   }
 }
 
-/** One that the wire can carry. */
+/** Returns a count that the wire format can represent. */
 function oddCount(prng: Prng): number {
   return Math.min(Math.trunc(Math.abs(oddNumber(prng))), Number.MAX_SAFE_INTEGER);
 }

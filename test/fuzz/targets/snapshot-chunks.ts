@@ -1,5 +1,5 @@
-// Snapshots that come in chunks, of several at a time, repeated, out of order and with lengths that lie, while the disk
-// lags behind: what is put together is what a leader has, whole, or nothing.
+// Fuzzes snapshot chunks that are interleaved, duplicated, reordered or mislabelled while the disk lags. The
+// follower must install a complete snapshot from the leader, or nothing.
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -26,15 +26,15 @@ const CONTENTS = ["", "a", "state of one", "what another state machine has writt
 const MAX_STEPS = 24;
 
 interface Chunk {
-  /** Which of the contents; its snapshot is of the entry of that number, behind the log. */
+  /** An index into `CONTENTS`. It also sets how far the snapshot is past the end of the log. */
   readonly of: number;
   readonly from: number;
   readonly to: number;
-  /** In the place of what is true of it. */
+  /** False values that override the chunk's real ones. */
   readonly lie: Partial<{ offset: number; done: boolean; sizeBytes: number; checksum: number }>;
 }
 
-/** A chunk that arrives, or the disk that gets on by one write. */
+/** A chunk arrives, or the disk completes one write. */
 type Step = Chunk | "write";
 
 export const snapshotChunks: FuzzTarget = {
@@ -71,7 +71,7 @@ export const snapshotChunks: FuzzTarget = {
   },
 };
 
-/** What a leader would send, with steps that are repeated, exchanged, left out, or lie. */
+/** Returns a leader's chunks, with some duplicated, reordered, dropped or falsified. */
 function stepsOf(prng: Prng): readonly Step[] {
   const steps: Step[] = [];
   let [of, from] = [prng.below(CONTENTS.length), 0];
@@ -131,7 +131,7 @@ async function receive(steps: readonly Step[], store: SnapshotStore): Promise<vo
       continue;
     }
     const message = messageOf(step);
-    // Cut off before it reaches the core.
+    // Such a message is rejected before it reaches the core.
     if (flawOf(message) !== undefined) continue;
     server.core.step(message);
     goOn();

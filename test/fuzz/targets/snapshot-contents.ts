@@ -1,5 +1,5 @@
-// What a snapshot holds, from a disk or from a leader: a node takes it whole, or refuses it by name and is as it
-// was before.
+// Fuzzes snapshot contents from a disk or a leader. A node must restore the whole snapshot, or reject it with a
+// known error and stay unchanged.
 import type { DescMessage } from "@bufbuild/protobuf";
 import { loadProtoFiles } from "../../../src/rpc/transport/proto-files.js";
 import { VersionTooNew } from "../../../src/queue/state/mesh-version.js";
@@ -37,7 +37,7 @@ const REJECTIONS = [SnapshotUnreadable, VersionTooNew];
 
 interface Input {
   readonly bytes: string;
-  /** Of each piece in which it is read. */
+  /** The size of each piece in which the snapshot is read. */
   readonly pieceBytes: number;
 }
 
@@ -107,14 +107,14 @@ async function* pieces(bytes: Buffer, pieceBytes: number): AsyncGenerator<Uint8A
   }
 }
 
-/** All that a later snapshot would say. */
+/** Serializes everything that a later snapshot would contain. */
 function imageOf(machine: QueueMachine): string {
   const { frames, ...places } = machine.tableImage();
   const text = Buffer.concat([...frames]).toString("base64");
   return JSON.stringify([places, machine.appliedIndex, text]);
 }
 
-/** False where it was refused as it should be. */
+/** Returns false if the snapshot was rejected with an expected error. */
 async function taken(reading: Promise<void>): Promise<boolean> {
   try {
     await reading;

@@ -1,5 +1,5 @@
-// The file of a snapshot, with checksums that fit at times: it is refused as damaged, or is what was written, and
-// no size that it names takes more memory than a piece of it.
+// Fuzzes snapshot files, sometimes with valid checksums. Each must be rejected as corrupt or match what was
+// written. No size field may cause a read larger than one buffer.
 import { encodeMembership, emptyMembership, logIndex, term } from "../../../src/raft/core/index.js";
 import { crc32c } from "../../../src/raft/storage/crc32c.js";
 import { LogCorrupt } from "../../../src/raft/storage/errors.js";
@@ -15,11 +15,11 @@ const DESCRIPTION = {
   ...{ index: logIndex(7), term: term(2), sizeBytes: CONTENT.length, checksum: crc32c(CONTENT) },
   membership: Buffer.from(encodeMembership(emptyMembership)).toString("utf8"),
 };
-/** Of a file that is larger than anybody's memory. */
+/** File sizes too large to read into memory. */
 const HUGE_BYTES = [2 ** 31, 2 ** 33, 2 ** 45];
 
 interface Input {
-  /** Zeros before the bytes: a large file need not be written. */
+  /** The number of zeros before the bytes, which simulates a large file without writing it. */
   readonly emptyBytes: number;
   readonly bytes: string;
 }
@@ -53,7 +53,7 @@ function descriptionOf(prng: Prng): string {
   return JSON.stringify(spoiled(prng, DESCRIPTION));
 }
 
-/** As a snapshot is written, but for a length that is not always the description's. */
+/** Builds a snapshot file, sometimes with a wrong description length. */
 function fileOf(prng: Prng, text: string): Buffer {
   const description = Buffer.from(text);
   const numbers = Buffer.alloc(8);

@@ -1,11 +1,11 @@
-// Holds answers of a gateway to what is written down of the call: status, fields and codes.
+// Checks gateway responses against each call's documented statuses, fields and error codes.
 import { errorsOf, ERRORS } from "../../../src/gateway/openapi/error-codes.js";
 import { type DescribedCall, CALLS } from "../../../src/gateway/openapi/document.js";
 import { problem } from "../../../src/gateway/openapi/responses.js";
 import { isDeepStrictEqual } from "node:util";
 import type { z } from "zod";
 
-/** By names such as `GET /tasks/{id}`. */
+/** Keyed by names such as `GET /tasks/{id}`. */
 export const describedCalls: ReadonlyMap<string, DescribedCall> = new Map(
   CALLS.map((call) => [`${call.method} ${call.path}`, call]),
 );
@@ -18,7 +18,7 @@ export interface SeenResponse {
   readonly text: string;
 }
 
-/** What is not as it is described; undefined where all is. */
+/** Describes how a response differs from its documentation. Undefined if it matches. */
 export function differenceFrom({
   call,
   status,
@@ -44,7 +44,7 @@ export function differenceFrom({
   return other?.mediaType === mediaType ? undefined : `${call} is not described as ${mediaType}`;
 }
 
-/** A field that is not described is as wrong as one that is not as described. */
+/** An undocumented field is also a mismatch. */
 function unlike(schema: z.ZodType, value: unknown, call: string): string | undefined {
   const read = schema.safeParse(value);
   if (!read.success) return `${call} does not answer as described: ${read.error.message}`;

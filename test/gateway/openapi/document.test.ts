@@ -1,4 +1,4 @@
-// The document of /openapi.json: valid, whole, and with examples that are what they are examples of.
+// Tests that /openapi.json is valid and complete, and that its examples match their schemas.
 import { readFileSync } from "node:fs";
 import { Validator } from "@seriousme/openapi-schema-validator";
 import { Ajv2020 } from "ajv/dist/2020.js";
@@ -25,19 +25,19 @@ describe("the OpenAPI document", () => {
     expect({ valid, errors }).toEqual({ valid: true, errors: undefined });
   });
 
-  it("describes the calls that there are, and no others", async () => {
+  it("describes exactly the routes that exist", async () => {
     const { calls } = (await mesh.app.inject("/")).json<{ calls: string[] }>();
 
     expect([...describedCalls.keys()].sort()).toEqual([...calls].sort());
   });
 
-  it("names each call once", () => {
+  it("gives each call a unique ID", () => {
     const names = [...describedCalls.values()].map(({ id }) => id);
 
     expect(new Set(names).size).toBe(names.length);
   });
 
-  it("has examples that its schemas take", () => {
+  it("has examples that match their schemas", () => {
     const ajv = new Ajv2020({ strict: false, allErrors: true });
     addFormats.default(ajv);
     ajv.addSchema({ components: document.components }, "taskmesh");
@@ -52,7 +52,7 @@ describe("the OpenAPI document", () => {
       });
     });
 
-    // Shown as what becomes of a bad item.
+    // This example shows an invalid item on purpose.
     const onPurpose = [
       { type: "process", data: 1 },
       { type: "process", priority: 99 },
@@ -62,7 +62,7 @@ describe("the OpenAPI document", () => {
     ).toEqual([]);
   });
 
-  it("has the codes of docs/reference/http-api.md", () => {
+  it("has the same error codes as docs/reference/http-api.md", () => {
     const page = readFileSync(
       new URL("../../../docs/reference/http-api.md", import.meta.url),
       "utf8",
@@ -85,6 +85,6 @@ function contentsOf({ paths }: OpenApi): readonly MediaType[] {
   ]);
 }
 
-it("makes the document the same each time", async () => {
+it("generates the document deterministically", async () => {
   expect(await openApi()).toEqual(await openApi());
 });

@@ -1,5 +1,4 @@
-// The part of OpenAPI 3.1 that the gateway's document has.
-// Source: https://spec.openapis.org/oas/v3.1.1.html
+// The subset of OpenAPI 3.1 that the gateway's document uses. Source: https://spec.openapis.org/oas/v3.1.1.html
 import type { JsonSchema } from "../../../src/gateway/openapi/json-schemas.js";
 
 export interface OpenApi {
@@ -7,13 +6,13 @@ export interface OpenApi {
   readonly info: { readonly title: string; readonly version: string; readonly description: string };
   readonly servers: readonly { readonly url: string }[];
   readonly tags: readonly { readonly name: string; readonly description: string }[];
-  /** By path and, in small letters, method. */
+  /** Keyed by path and lowercase method. */
   readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>;
   readonly components: {
     readonly schemas: Readonly<Record<string, JsonSchema>>;
     readonly securitySchemes: Readonly<Record<string, SecurityScheme>>;
   };
-  /** Any of these does. */
+  /** Any one of these is sufficient. */
   readonly security: readonly Readonly<Record<string, readonly string[]>>[];
 }
 

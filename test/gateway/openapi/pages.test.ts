@@ -16,7 +16,7 @@ const found = (text: string, pattern: RegExp): string[] =>
   Array.from(text.matchAll(pattern), ([, value = ""]) => value);
 
 describe.each(["/docs", "/docs/grpc"])("the page %s", (path) => {
-  it("leads only to places that are there", async () => {
+  it("has no broken links", async () => {
     const { body } = await read(path);
     const ids = found(body, /\sid="([^"]+)"/g);
 
@@ -32,17 +32,17 @@ describe.each(["/docs", "/docs/grpc"])("the page %s", (path) => {
   });
 });
 
-describe("the page of the HTTP calls", () => {
-  it("shows commands for the address under which it was opened", async () => {
+describe("the HTTP reference", () => {
+  it("shows commands for the host in the request", async () => {
     expect((await read("/docs")).body).toContain("curl -s mesh.test:8080/tasks");
   });
 
-  it("takes no address that is none", async () => {
+  it("does not echo an invalid host", async () => {
     expect((await read("/docs", "a<b>&$'")).body).not.toContain("a<b>");
   });
 });
 
-describe("the page of the gRPC services", () => {
+describe("the gRPC reference", () => {
   it("has no script and loads nothing", async () => {
     const { body, headers } = await read("/docs/grpc");
 
@@ -50,7 +50,7 @@ describe("the page of the gRPC services", () => {
     expect(headers["content-security-policy"]).toMatch(/^default-src 'none'; style-src 'sha256-/);
   });
 
-  it("has every service and method, with the words of the .proto files", async () => {
+  it("lists every service and method with the comments from the .proto files", async () => {
     const { body } = await read("/docs/grpc");
     const services = [...loadProtoFiles().files].flatMap((file) => file.services);
     const names = services.flatMap(({ typeName, methods }) => [
