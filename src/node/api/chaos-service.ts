@@ -1,4 +1,4 @@
-// mesh.v1.ChaosService: the links of this node, impaired on purpose; refused where that is not allowed.
+// Implements mesh.v1.ChaosService, which injects faults into this node's links if that is enabled.
 import { checkPeer, InvalidLinkRule, noImpairment } from "../../rpc/links/link-rule.js";
 import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
 import { QueueError } from "../../contract/errors.js";

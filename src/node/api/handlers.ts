@@ -71,13 +71,13 @@ export type Leadership =
 export interface LeadershipView {
   leadership(): Leadership;
   /**
-   * Calls `listener` after every change of what `leadership()` answers, also where the same node
-   * leads again in a new term. Returns the function that ends it.
+   * Calls `listener` after every change of `leadership()`, including when the same node leads again in a new
+   * term. Returns a function that unsubscribes.
    */
   onChange(listener: () => void): () => void;
 }
 
-/** Done by the leader; on another node these throw QueueError "not_leader". */
+/** Leader-only operations. On other nodes they throw QueueError "not_leader". */
 export interface LeaderTaskOperations {
   /**
    * Returns a result for each item, in order.
@@ -90,7 +90,7 @@ export interface LeaderTaskOperations {
   retry(request: RetryTaskRequest): Promise<Task>;
   edit(request: RequestOf<"editTask">): Promise<Task>;
   delete(request: RequestOf<"deleteTask">): Promise<void>;
-  /** Why a task stands where it does. Throws QueueError "not_found". */
+  /** Explains a task's current state. Throws QueueError "not_found". */
   why(request: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse>;
   recordSteps(
     request: RequestOf<"recordSteps">,
@@ -100,12 +100,12 @@ export interface LeaderTaskOperations {
   readonly bulk: BulkTaskOperations;
 }
 
-/** Many tasks at a time, by id or by filter; done by the leader. */
+/** Leader-only operations on many tasks, selected by ID or filter. */
 export interface BulkTaskOperations {
   change(request: ChangeTasksRequest): Promise<ChangeTasksResponse>;
 }
 
-/** Done by any node. */
+/** Served by any node. */
 export interface TaskReads {
   /** Throws QueueError "not_found". Ends early when `signal` is aborted. */
   get(request: GetTaskRequest, signal: AbortSignal): Promise<Task>;
@@ -126,29 +126,29 @@ export interface ClusterReads {
   cluster(request: GetClusterRequest): Promise<GetClusterResponse>;
   /** The mesh as this node sees it, now and at each change, until `signal` is aborted. */
   watchCluster(signal: AbortSignal): AsyncIterable<WatchClusterResponse>;
-  /** How tasks fared over the last hour. */
+  /** Task statistics for the last hour. */
   statistics(request: GetStatisticsRequest): GetStatisticsResponse | Promise<GetStatisticsResponse>;
 }
 
-/** What a node tells of itself. */
+/** A node's reports about itself. */
 export interface SelfReads {
-  /** How it stands and what it did, now and whenever there is news, until `signal` is aborted. */
+  /** Streams the node's state and events, now and on each change, until `signal` is aborted. */
   watch(known: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse>;
 }
 
-/** Done by the leader, which alone knows every worker. */
+/** Leader-only operations. Only the leader knows every worker. */
 export interface LeaderClusterOperations {
   workers(): Promise<ListWorkersResponse>;
   transfer(request: TransferLeadershipRequest): Promise<TransferLeadershipResponse>;
   drain(request: DrainWorkerRequest): Promise<Worker>;
-  /** Holds Redis, the assignment table and the log against one another. */
+  /** Checks that Redis, the assignment table and the log are consistent. */
   verify(signal: AbortSignal): Promise<VerifyResponse>;
 }
 
 type SubmitOne = UnaryMethod<RequestOf<"submitTask">, ResponseOf<"submitTask">>;
 type SubmitMany = UnaryMethod<SubmitTasksRequest, ResponseOf<"submitTasks">>;
 
-/** Puts the submissions of clients into traces. */
+/** Adds tracing to client submissions. */
 export interface TracedSubmissions {
   one(submit: SubmitOne): SubmitOne;
   many(submit: SubmitMany): SubmitMany;

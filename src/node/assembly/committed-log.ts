@@ -1,13 +1,12 @@
-// The committed part of a node's log, decoded, as what follows it reads it.
+// Gives readers access to the decoded, committed part of a node's log.
 import type { CommittedLog } from "../../queue/leader/redis-sync.js";
 import { committedEntry, type CommittedEntry } from "../../queue/state/committed-entry.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { logIndex, type RaftStorage } from "../../raft/index.js";
 
-/** Log that is read at a time. */
 const MAX_READ_BYTES = 4 * 1024 * 1024;
 
-/** Up to where the state machine has applied it. */
+/** The log up to the state machine's applied index. */
 export function committedLog(storage: RaftStorage, machine: QueueMachine): CommittedLog {
   return {
     firstIndex: () => storage.firstIndex(),
@@ -16,7 +15,7 @@ export function committedLog(storage: RaftStorage, machine: QueueMachine): Commi
   };
 }
 
-/** Committed entries, decoded: the recent ones as they are, older ones from the log. */
+/** Reads recent entries from the cache, and older ones from storage. */
 function readCommitted(
   storage: RaftStorage,
   machine: QueueMachine,

@@ -1,4 +1,4 @@
-// What ends a node, or keeps it from starting, told in one line.
+// Reports errors that stop a node or prevent it from starting, in one line.
 import { BindFailed, PortTaken } from "../../rpc/transport/errors.js";
 import { MeshMismatch, NameTaken, NodeReplaced } from "../../platform/discovery/errors.js";
 import {
@@ -13,7 +13,7 @@ import { LogRolledBack } from "../leadership/rolled-back-log.js";
 import { CertificateError } from "../../security/tls/certificate-files.js";
 import { UserModuleError } from "../../worker/attempts/errors.js";
 
-/** What its user can mend: thrown by startNode, and by the process of a node that cannot go on. */
+/** An error that the user can fix. Thrown by startNode, and by a running node that cannot continue. */
 export class NodeFailure extends Error {
   override readonly name = "NodeFailure";
   readonly exitLine: string;
@@ -24,7 +24,7 @@ export class NodeFailure extends Error {
   }
 }
 
-/** An expected error as the line that tells it; any other as it is. */
+/** Converts an expected error to a NodeFailure, and returns any other unchanged. */
 export function asNodeFailure(error: unknown): unknown {
   const expected =
     error instanceof PortTaken ||
@@ -44,7 +44,9 @@ export function asNodeFailure(error: unknown): unknown {
   return expected ? new NodeFailure(error.message, { cause: error }) : error;
 }
 
-/** Nothing may be answered from here on: the process ends, and its supervisor decides. */
+/**
+ * Exits the process, because the node must not respond any more. Its supervisor decides whether to restart it.
+ */
 export function endProcess(error: unknown): void {
   setImmediate(() => {
     throw asNodeFailure(error);

@@ -1,5 +1,4 @@
-// The wiring of what a node tells of itself: its chronicle hears of members and links, and its standing is read where
-// it is known.
+// Wires up a node's reports about itself: its event log and its current status.
 import { REDIS_PEER } from "../../rpc/links/link-rule.js";
 import { wireRule } from "../../rpc/links/link-rule-codec.js";
 import { type NodeEventLog, memberChanges } from "../reads/self/node-event-log.js";
@@ -10,7 +9,7 @@ import type { NodeParts } from "./node-parts.js";
 import type { OwnAccount } from "./own-account.js";
 import type { StallWatch } from "../../worker/agent/stall-watch.js";
 
-/** Ties the chronicle to members and links, and the standing to where it is known. */
+/** Subscribes the event log to membership and link changes, and connects the status to its sources. */
 export function createSelfWatch(
   parts: NodeParts,
   consensus: Consensus,
@@ -44,7 +43,7 @@ interface WatchedParts {
   readonly account: OwnAccount;
 }
 
-/** The leader alone tells: the others learn of it by its log. */
+/** Only the leader records membership changes. The other nodes learn of them from its log. */
 function noteMembers(nodeEventLog: NodeEventLog, { raft }: Consensus): void {
   let known = raft.status().membership;
   raft.onMembership((membership) => {
@@ -56,7 +55,7 @@ function noteMembers(nodeEventLog: NodeEventLog, { raft }: Consensus): void {
   });
 }
 
-/** Each rule is told once, by the node that it begins at; for Redis, which cannot, by the other end. */
+/** Each rule is recorded once, by its source node. If the source is Redis, the destination records it. */
 function noteLinks(
   nodeEventLog: NodeEventLog,
   { id, links }: NodeParts,

@@ -1,4 +1,4 @@
-// The wiring of a node's metrics: where each value comes from, and the port at which they are read.
+// Connects a node's metrics to their sources, and serves them on a port.
 import { statfs } from "node:fs/promises";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Socket } from "node:net";
@@ -25,7 +25,7 @@ import type { NodeStatistics } from "./node-statistics.js";
 import type { StallWatch } from "../../worker/agent/stall-watch.js";
 import { VERSION } from "../../platform/config/version.js";
 
-/** That Redis is given to tell how many tasks there are; Prometheus itself waits for 10 s. */
+/** Timeout for reading task counts from Redis. Prometheus itself waits for 10 s. */
 const DEPTHS_MS = 2_000;
 
 export interface MetricSources {
@@ -35,7 +35,7 @@ export interface MetricSources {
 }
 
 /**
- * Serves the node's metrics, and tells the registry where; undefined where the configuration wants none.
+ * Serves the node's metrics and publishes their address to the registry. Undefined if metrics are disabled.
  * @throws PortTaken, BindFailed
  */
 export async function exportMetrics(
@@ -60,14 +60,14 @@ export async function exportMetrics(
     throw isTaken ? new PortTaken(host, port, error) : new BindFailed(host, port, error);
   });
   logger.info({ address: joinHostPort(host, server.port) }, "metrics are at /metrics");
-  // Where Redis is away the heartbeat writes it later.
+  // If Redis is unavailable, the heartbeat writes it later.
   writer.update({ metrics: metricsAddress(config, server.port) }).catch((error: unknown) => {
     logger.debug({ err: error }, "failed to publish the metrics address to the registry");
   });
   return server;
 }
 
-/** Ties every value to where it comes from; returns what puts the text together. */
+/** Connects every metric to its source, and returns a function that renders them. */
 function textOf(
   { config, id, storage, redis, writer, certificates, links: own }: NodeParts,
   metrics: Metrics,
@@ -75,10 +75,10 @@ function textOf(
   { statistics, agent, stalls }: MetricSources,
 ): () => Promise<string> {
   const { raft, leadership, sessions, machine, links } = consensus;
-  /** Of the scrape under way; they are read before anything else. */
+  /** Read at the start of each scrape. */
   let depths: TaskDepths | undefined;
   let freeBytes: number | undefined;
-  // A leader that has just stood still may have been followed by another.
+  // A leader that has just stalled may have been replaced.
   const leads = (): boolean => leadership.leader !== undefined && !sessions.isDoubted;
   addTaskMetrics(metrics, {
     statistics: statistics.tasks,
@@ -135,7 +135,7 @@ function troubledWorkers({
   };
 }
 
-/** Undefined where Redis is away, refuses or hangs: all else is told then as ever. */
+/** Undefined if Redis is unavailable, fails or hangs. The other metrics are still reported. */
 async function depthsOf({ depths }: NodeStatistics): Promise<TaskDepths | undefined> {
   const given = new AbortController();
   const timeUp = pause(DEPTHS_MS, undefined, { signal: given.signal });
@@ -154,7 +154,7 @@ async function freeBytesAt(folder: string): Promise<number | undefined> {
     const { bavail, bsize } = await statfs(folder);
     return bavail * bsize;
   } catch {
-    // Some file systems do not tell.
+    // Some file systems do not support statfs.
     return undefined;
   }
 }

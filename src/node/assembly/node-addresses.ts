@@ -1,5 +1,5 @@
-// Where the other nodes are reached, and who is at an address: as they say themselves, in the registry or on a
-// stream, else as the membership has it.
+// Maps node IDs to addresses and back. Addresses that nodes announce, in the registry or on a stream, take
+// precedence over the membership.
 import type { RegistryView } from "../../platform/discovery/registry-watch.js";
 import type { Introduction } from "../../gen/raft/v1/raft.js";
 import type { RaftNode } from "../../raft/index.js";
@@ -21,18 +21,18 @@ export class NodeAddresses {
     this.#options = options;
   }
 
-  /** host:port of a node; undefined where nobody has told it. */
+  /** A node's host:port, if it is known. */
   of(id: string): string | undefined {
     const { registry, raft } = this.#options;
     const registered = this.#registered(id);
     const member = memberAddress(raft(), id);
-    // While Redis is away a peer's own word and the membership still learn of new addresses.
+    // While Redis is unavailable, introductions and the membership still reflect new addresses.
     return registry.redisReachable
       ? (registered ?? member)
       : (this.#introductions.get(id) ?? member ?? registered);
   }
 
-  /** Id of the node at an address; undefined where there is none that is known. */
+  /** The ID of the node at an address, if it is known. */
   nameAt(address: string): string | undefined {
     const { registry, raft } = this.#options;
     return [...registry.records(), ...members(raft())].find((one) => one.address === address)?.id;
@@ -45,7 +45,7 @@ export class NodeAddresses {
     return new Map([...new Set(ids)].map((id) => [id, this.of(id) ?? ""]));
   }
 
-  /** A peer says where it is reached. @returns whether it is a member, and no log of before */
+  /** Records a peer's address. @returns whether it is a member whose incarnation has not been replaced */
   introduced(peer: Introduction): boolean {
     const { incarnations, raft } = this.#options;
     // Kept for members alone, which bounds the map.
@@ -59,8 +59,8 @@ export class NodeAddresses {
     const { registry, meshId, incarnations } = this.#options;
     const record = registry.get(id);
     if (record === undefined) return undefined;
-    // Another mesh may have taken this one's place in Redis, with nodes of the same names; and a process that
-    // says of no mesh that it is its own asks to join under a name which may be that of a member.
+    // Another mesh with the same node names may have replaced this one in Redis. Also, a process without a mesh
+    // ID may be asking to join under a member's name.
     if (record.meshId !== meshId) return undefined;
     const { incarnation = 0, address } = record;
     return !incarnations.isReplaced({ nodeId: id, incarnation }) ? address : undefined;

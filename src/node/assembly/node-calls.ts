@@ -1,5 +1,4 @@
-// The wiring of what a node answers to those who call it: clients, the leader, other nodes, and people
-// who look at the mesh.
+// Wires up the services that a node offers to clients, the leader, other nodes and operators.
 import type { ProbeRequest, ProbeResponse } from "../../gen/mesh/v1/liveness_service.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { readFrames, currentContent } from "../../queue/state/snapshot-format.js";
@@ -31,7 +30,7 @@ import { createPresenceService } from "./node-presence.js";
 import { type NodeServer, serveNode } from "./node-server.js";
 import type { NodeStatistics } from "./node-statistics.js";
 
-/** Where a node is on its way from its start to its end. */
+/** The node's lifecycle stage. */
 export interface NodeStage {
   up: boolean;
   draining: boolean;
@@ -80,7 +79,7 @@ export function createReads(
   return { events, reads };
 }
 
-/** The mesh as people see it, told anew whenever something of it changes. */
+/** Builds the cluster view, which is refreshed whenever the mesh changes. */
 export function viewOf(
   parts: NodeParts,
   consensus: Consensus,
@@ -210,7 +209,7 @@ function createQueueHandlers(
   };
 }
 
-/** Undefined where nobody is asked who he is, and nothing written down. */
+/** Undefined if there is neither authentication nor an audit log. */
 function gateOf({ config, access, certificates }: NodeParts): CallGateOptions | undefined {
   const { tokens, rates, audit } = access;
   const certified = certificates !== undefined;
@@ -264,20 +263,20 @@ function respondToProbe(
   return { reached: true, revoked: obeys, startedAtMs, reports };
 }
 
-// What grpc.health.v1.Health says of each service of a node, and when it changes.
+// Derives the grpc.health.v1.Health status of each service from the node's condition.
 
-/** What decides how the services of a node are. */
+/** The inputs to the health status. */
 export interface NodeCondition {
-  /** Its log is open, it takes part in Raft, and its calls are answered. */
+  /** Its log is open, it takes part in Raft, and it serves calls. */
   readonly isUp: boolean;
   readonly isStopping: boolean;
-  /** It is to leave: it still answers, and clients should go to others. */
+  /** The node still responds, but clients should use other nodes. */
   readonly isDraining: boolean;
   readonly leadership: Leadership["kind"];
   readonly mayImpairLinks: boolean;
 }
 
-/** Whether a service does now what it is there for. */
+/** Whether each service can currently do its job. */
 export function servingOf(condition: NodeCondition): Readonly<Record<HealthServiceName, boolean>> {
   const { leadership } = condition;
   const answers = condition.isUp && !condition.isStopping;
@@ -289,11 +288,11 @@ export function servingOf(condition: NodeCondition): Readonly<Record<HealthServi
     "mesh.v1.ScheduleService": takesClients,
     "mesh.v1.QueueService": takesClients,
     "mesh.v1.ExternalWorkerService": takesClients,
-    // Shows a mesh without a leader, too: that is when people look.
+    // Also serves without a leader, which is when operators need it most.
     "mesh.v1.ClusterService": answers,
     "mesh.v1.ChaosService": answers && condition.mayImpairLinks,
     "mesh.v1.MembershipService": hasLeader,
-    // Workers are tied to the leader alone.
+    // Workers attach only to the leader.
     "mesh.v1.WorkerService": answers && leadership === "self",
     "mesh.v1.LivenessService": answers,
     "mesh.v1.PresenceService": answers,
@@ -312,7 +311,7 @@ class NodeHealth {
     this.#condition = condition;
   }
 
-  /** Something of the condition may have changed: watchers hear of what is different. */
+  /** Re-evaluates the condition, and notifies watchers of any change. */
   review(): void {
     for (const [name, serving] of Object.entries(servingOf(this.#condition()))) {
       this.service.setServing(name as HealthServiceName, serving);
@@ -322,7 +321,7 @@ class NodeHealth {
 
 // The audit of Redis against this node's own snapshot and log.
 
-/** @param machine that has applied the log which is held against Redis */
+/** @param machine the state machine that applied the log */
 function createLogAudit({ redis, storage }: NodeParts, machine: QueueMachine): LogAudit {
   const snapshot: LogAuditParts["snapshot"] = (signal) => {
     const meta = storage.snapshot();

@@ -1,5 +1,5 @@
-// The wiring of a node's log and what stands on it: Raft with its links, the state machine, the members,
-// and while it leads the queue's leader and what asks after silent nodes.
+// Wires up a node's log and what depends on it: Raft and its links, the state machine and membership. While the
+// node leads, this includes the queue leader and the probes of silent nodes.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { Introduction } from "../../gen/raft/v1/raft.js";
@@ -38,7 +38,9 @@ import type { NodeParts } from "./node-parts.js";
 import type { OwnAccount } from "./own-account.js";
 import { members, voters } from "./raft-members.js";
 
-/** Others elect a leader after one election timeout: a leader that stood still doubts long before. */
+/**
+ * Peers elect a new leader after one election timeout, so a stalled leader doubts its role well before that.
+ */
 const DOUBTS_PER_ELECTION_TIMEOUT = 2;
 
 export interface Consensus {
@@ -48,32 +50,29 @@ export interface Consensus {
   readonly notices: CommitNotices;
   readonly sessions: LeaderSessions;
   readonly leadership: LeadershipTracker;
-  /** Where a node is reached: as it says itself, else as the membership says. */
+  /** A node's announced address, or else the one in the membership. */
   readonly addressOf: (id: string) => string | undefined;
-  /** A peer says where it is reached. */
+  /** Called when a peer announces its address. */
   readonly introduced: (peer: Introduction) => void;
-  /** Tells the members where this node is reached, if none of them leads it. */
+  /** Announces this node's address to the members, if it knows no leader. */
   readonly introduce: () => void;
   /** Address by id of every node that is registered or a member. */
   readonly knownNodes: () => ReadonlyMap<string, string>;
-  /** Of calls and streams to other nodes; undefined: no TLS, and links as they are. */
+  /** For calls and streams to other nodes. Undefined without TLS and link fault injection. */
   readonly peerCredentials: ChannelCredentials | undefined;
-  /** This node, as its calls and streams to others introduce it. */
+  /** This node's identity on calls and streams to others. */
   readonly caller: Caller;
   readonly incarnations: Incarnations;
   readonly logTime: NodeLogTime;
 }
 
-/** Those who look on from the first moment. */
+/** Observers that must exist before Raft does. */
 interface Watchers {
   readonly stalls: StallWatch;
   readonly account: OwnAccount;
 }
 
-/**
- * Puts Raft, the tables that follow the log, and what leads when elected together; nothing runs
- * yet.
- */
+/** Assembles Raft, the state machine and the leader components, without starting them. */
 export function createConsensus(parts: NodeParts, { stalls, account }: Watchers): Consensus {
   const { config, meshId, registry, logger, links: own } = parts;
   const { storage, redis } = parts;
@@ -235,7 +234,7 @@ export function createProbes(
     leaseMs: shortLeaseMs(config.worker),
     longLeaseMs: longLeaseMs(config.worker),
     slackMs: () => raft.slackMs,
-    // One that stood still itself hears of nobody for a moment.
+    // A leader that has just stalled sees every worker as silent.
     leader: () => (sessions.isDoubted ? undefined : leadership.leader),
     term: () => raft.softState.term,
     lastIndex: () => raft.lastIndex,
@@ -277,7 +276,7 @@ function openLeader(
       nextIndex: () => raft.lastIndex + 1,
       writable: () => raft.canPropose(),
       propose: (data, batch) => {
-        // The leader has gathered what a turn had to propose.
+        // The leader has already batched this turn's commands.
         const proposal = raft.propose(data, true);
         instruments?.proposed(proposal);
         if (proposal.kind === "accepted") {
@@ -332,7 +331,7 @@ function electionMs({ config }: NodeParts): number {
   return config.raft.electionTicks * config.raft.tickMs;
 }
 
-// The wiring of a node's Raft: its disk, its links, and the timing and bounds of the configuration.
+// Connects a node's Raft to its storage and links, with the configured timing and limits.
 
 function createRaft(
   parts: NodeParts,

@@ -1,4 +1,4 @@
-// Where the handlers of a node run: its built-in types, the threads, and the host of the user's module.
+// Sets up where a node's handlers run: built-in types, the thread pool and the host of the user's module.
 import { shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { availableParallelism } from "node:os";
 import type { Config } from "../../platform/config/schema.js";
@@ -17,9 +17,9 @@ import { ThreadPool } from "../../worker/threads/thread-pool.js";
 const MIN_BEAT_MS = 50;
 
 /**
- * Starts the handler host, where the config names a module; its types are known when this resolves.
+ * Starts the handler host if the config names a module. Its types are known when this resolves.
  *
- * @param tracing whose spans the handlers' are, where the node traces
+ * @param tracing the owner of the handlers' spans, if tracing is on
  * @throws UserModuleError
  */
 export async function startHost(
@@ -40,7 +40,7 @@ export async function startHost(
   });
 }
 
-/** The built-in types and the user's, which change where the host takes up newer code. */
+/** The built-in types and the user's types, which change when the host reloads its module. */
 export function registryOf({ worker }: Config, host: HostSupervisor | undefined): HandlerRegistry {
   const userTypes = (): ReadonlyMap<string, RegisteredType> =>
     new Map(
@@ -51,7 +51,7 @@ export function registryOf({ worker }: Config, host: HostSupervisor | undefined)
   return registry;
 }
 
-/** Threads, of which none is started before it is needed. */
+/** Creates the thread pool. Threads start on demand. */
 export function createThreads(
   { worker, nodes }: Config,
   tracing: TracingSubject | undefined,
@@ -67,7 +67,7 @@ export function createThreads(
   });
 }
 
-/** What the leader is told of the handler host. */
+/** The handler host's status, as reported to the leader. */
 export function hostHello(
   host: HostSupervisor | undefined,
 ): Pick<WorkerHello, "heldTypes" | "handlerTrouble" | "blockingTypes"> {

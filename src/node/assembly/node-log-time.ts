@@ -1,4 +1,4 @@
-// A node's log clock, tied to its log, to the clocks of the other voters, and to who leads.
+// Connects a node's log clock to its log, the other voters' clocks and the leadership.
 import { LogClock, type ClockEvent, duration } from "../../queue/log-time/log-clock.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import type { Member } from "../../raft/index.js";
@@ -11,7 +11,7 @@ export interface NodeLogTime {
   readonly exchange: ClockExchange;
 }
 
-/** @param members those that vote, and all */
+/** @param members returns the voters, and all members */
 export function createLogTime(
   { id, clocks, instruments, logger }: NodeParts,
   machine: QueueMachine,
@@ -48,7 +48,7 @@ function tell(logger: Logger, event: ClockEvent): void {
     }
     case "confirmed": {
       const byMs = Math.round(event.byMs);
-      // As after each time that the mesh was off.
+      // Normal after the mesh has been shut down.
       if (byMs > 0)
         logger.info({ byMs }, `log time resumes ${duration(byMs)} after the last entry`);
       else logger.warn({ byMs }, `log time is ${duration(byMs)} ahead of real time`);

@@ -1,4 +1,4 @@
-// What a node is made of, once it belongs to a mesh.
+// The components of a node that belongs to a mesh.
 import type { ProcessAccess } from "../../security/access/process-access.js";
 import type { Config } from "../../platform/config/schema.js";
 import type { NodeRecord } from "../../platform/discovery/records.js";
@@ -23,34 +23,35 @@ export interface NodeParts {
   readonly id: string;
   readonly port: number;
   readonly meshId: string;
-  /** What the node says of itself. */
+  /** The node's registry record. */
   readonly description: Omit<NodeRecord, "meshId" | "draining">;
   readonly handlers: HandlerRegistry;
-  /** Where there is a module of the user's. */
+  /** Set if the user has a handler module. */
   readonly host: HostSupervisor | undefined;
   readonly storage: RaftStorage;
   readonly redis: NodeRedis;
   readonly registry: Registry;
   readonly writer: RegistryWriter;
-  /** Where links may be impaired on purpose. */
+  /** Set if link fault injection is enabled. */
   readonly links: OwnLinks | undefined;
   readonly clocks: Clocks;
-  /** Where this node traces. */
+  /** Set if tracing is on. */
   readonly spans: NodeSpans | undefined;
-  /** Undefined where nobody reads the node's metrics. */
+  /** Set if metrics are enabled. */
   readonly instruments: Instruments | undefined;
-  /** Where there is TLS. */
+  /** Set if TLS is on. */
   readonly certificates: CertificateWatch | undefined;
   readonly access: ProcessAccess;
-  /** For what handlers are given and give back. */
+  /** Encryption keys for the input and output of handlers. */
   readonly keys: NodeKeys;
   readonly seals: Seals;
   readonly logger: Logger;
 }
 
 /**
- * Where a node is reached, host:port, for the other nodes and the gateway: where it listens, unless `nodes.advertise` says otherwise.
- * @param port that it listens on
+ * The host:port at which other nodes and the gateway reach this node. It is the listen address unless
+ * `nodes.advertise` overrides it.
+ * @param port the listen port
  */
 export function advertisedAddress({ nodes }: Pick<Config, "nodes">, port: number): string {
   const { host, advertise } = nodes;
@@ -58,8 +59,8 @@ export function advertisedAddress({ nodes }: Pick<Config, "nodes">, port: number
 }
 
 /**
- * Where a node's metrics are read, host:port: on every address of the machine where it is reached itself.
- * @param port that they are served at
+ * The host:port of a node's metrics. A wildcard host is replaced by the node's advertised host.
+ * @param port the metrics port
  */
 export function metricsAddress(
   { nodes, metrics }: Pick<Config, "nodes" | "metrics">,

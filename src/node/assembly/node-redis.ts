@@ -1,5 +1,5 @@
-// A node's connections to Redis: one to read, one for the leader to write, one to listen;
-// and one to follow the events for as long as somebody watches.
+// A node's Redis connections: one for reads, one for the leader's writes, one for subscriptions, and one that
+// tails events while there are watchers.
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Redis } from "ioredis";
 import type { Config } from "../../platform/config/schema.js";
@@ -42,13 +42,13 @@ export interface NodeRedisOptions {
   readonly nodeId: string;
   readonly endpoint: RedisEndpoint;
   readonly connector?: RedisConnectorClass | undefined;
-  /** Default: what is sealed stays so. */
+  /** By default, encrypted values stay encrypted. */
   readonly seals?: Seals | undefined;
 }
 
 export class NodeRedis {
   readonly reader: TaskReader;
-  /** Of the same connection as `reader`. */
+  /** Shares the connection of `reader`. */
   readonly operations: OperationReader;
   readonly queues: QueueReader;
   readonly variables: VariableReader;
@@ -69,7 +69,7 @@ export class NodeRedis {
   readonly #keys: RedisKeys;
   #owner: QueueOwner | undefined;
 
-  /** Connects in the background: a node starts without Redis too, once it has Raft state. */
+  /** Connects in the background, because a node with Raft state can start without Redis. */
   constructor({ config, nodeId, endpoint, connector, seals }: NodeRedisOptions) {
     const { commandTimeoutMs } = config.redis;
     const keys = new RedisKeys(config.mesh);
@@ -120,7 +120,7 @@ export class NodeRedis {
     });
   }
 
-  /** From here on nothing is read from, or written to, a queue that another mesh keeps under the same keys. */
+  /** From now on, rejects reads and writes if the keys hold another mesh's queue. */
   belongsTo(owner: QueueOwner): void {
     this.#owner = owner;
   }
@@ -138,29 +138,29 @@ export class NodeRedis {
     return reader.reflecting(minIndex, () => Promise.resolve(found));
   }
 
-  /** Looks for contradictions in what Redis holds, where it reflects the log up to `shows`. */
+  /** Creates a consistency audit of Redis, which must reflect the log up to `shows`. */
   audit(shows: number, onFinding: (finding: AuditFinding) => void): RedisAudit {
     return new RedisAudit({ redis: this.#reader.client, keys: this.#keys, shows, onFinding });
   }
 
-  /** Of all connections that a node always has: one that is away is enough to be told. */
+  /** The combined state of the permanent connections. It is disconnected if any of them is. */
   get state(): RedisConnectionState {
     return combinedState(this.#always());
   }
 
-  /** Calls `listener` when one of the connections breaks or is there again. */
+  /** Calls `listener` when a connection is lost or restored. */
   onChange(listener: () => void): void {
     for (const connection of this.#always()) connection.onChange(listener);
   }
 
-  /** The connection that the leader writes on is there again. */
+  /** Calls `listener` when the leader's write connection is established. */
   onConnected(listener: () => void): void {
     this.#writer.onChange(({ connected }) => {
       if (connected) listener();
     });
   }
 
-  /** Each time that a Redis is met that is too old, or that evicts keys when it is full. */
+  /** Calls `listener` on each connection to a Redis that is too old or evicts keys when full. */
   onWarning(listener: (warning: string) => void): void {
     this.onConnected(() => {
       void warningOf(this.#writer.client).then((warning) => {
@@ -169,7 +169,6 @@ export class NodeRedis {
     });
   }
 
-  /** Closes every connection of the node to Redis. */
   close(): void {
     this.appliedWatch.close();
     this.eventTail.close();

@@ -1,4 +1,4 @@
-// The wiring of what this node does for external workers: their streams, and one to the leader for each.
+// Wires up the relay for external workers, which pairs each worker's stream with one to the leader.
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { advertisedAddress, type NodeParts } from "./node-parts.js";
 import { LeaderLink } from "../relay/leader-link.js";
@@ -6,7 +6,7 @@ import { ExternalWorkers } from "../relay/external-workers.js";
 import type { Consensus } from "./node-consensus.js";
 import { members } from "./raft-members.js";
 
-/** Serves external workers once the node's server hands their streams over. */
+/** Creates the backend to which the node's server passes worker streams. */
 export function createExternalWorkers(
   { config, id, meshId, port, redis, seals, spans, logger }: NodeParts,
   { machine, raft, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,

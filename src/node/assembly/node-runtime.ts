@@ -1,5 +1,5 @@
-// The composition root of a node: the one place where Raft, the queue, the worker, Redis and gRPC
-// meet. Data flows one way: a command is proposed, committed, applied, and what it changed is told.
+// The composition root of a node, which connects Raft, the queue, the worker, Redis and gRPC. Data flows one
+// way: a command is proposed, committed and applied, and then its changes are published.
 import type { RaftNode } from "../../raft/index.js";
 import { detachedContext } from "../api/forwarding/forwarding.js";
 import { TaskFeed } from "../reads/task-feed.js";
@@ -26,31 +26,31 @@ import { createExternalWorkers } from "./node-relay.js";
 import { openAccount } from "./own-account.js";
 import { heirOf } from "./own-name.js";
 
-/** How long calls under way are given when the node stops. */
+/** Grace period for calls in flight when the node stops. */
 const CLOSE_GRACE_MS = 1_000;
-/** How long a leader that stops tries to hand over; nobody may be there to take it. */
+/** Timeout for transferring leadership on shutdown. There may be no node to take it. */
 const HAND_OVER_MS = 1_000;
-/** A node that no leader finds, since it moved, says now and then where it is. */
+/** A node that has moved announces its address periodically until a leader finds it. */
 const INTRODUCE_MS = 1_000;
 
 export interface RunningNode {
   /** host:port of its gRPC server. */
   readonly address: string;
-  /** What it knows of leadership, members and log, and their changes. */
+  /** Observes leadership, membership and the log. */
   readonly raft: Pick<
     RaftNode,
     "softState" | "onSoftState" | "status" | "onMembership" | "snapshotIndex" | "takeSnapshot"
   >;
   /**
-   * Takes up the module of `worker.handlers` as it is now; what runs goes on with the code that it began with.
-   * @throws UserModuleError where it does not load; the node goes on with the code that it has
+   * Reloads the `worker.handlers` module. Running tasks continue with the code that they started with.
+   * @throws UserModuleError if it fails to load, in which case the node keeps its current code
    */
   renewHandlers(): Promise<void>;
-  /** Finishes or hands back what runs, then leaves. */
+  /** Finishes or hands back running tasks, then shuts down. */
   stop(): Promise<void>;
 }
 
-/** Sets the parts to work; resolves when the node serves. */
+/** Starts the components, and resolves when the node is serving. */
 export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const { config, logger, redis, registry } = parts;
   const stalls = createStallWatch(parts, () => link.helloChanged());
@@ -109,7 +109,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   raft.start();
   stage.up = true;
   health.review();
-  // At once, too: the others may wait between two tries to reach the process before this one.
+  // Announce immediately too, because peers may be backing off from the previous process.
   consensus.introduce();
   const introducing = setInterval(consensus.introduce, INTRODUCE_MS);
   agent.start();
@@ -147,7 +147,7 @@ interface LogFollowers {
   readonly drain: NodeDrain;
 }
 
-/** Tells the parts of the node what the log has changed, the leader's side first. */
+/** Notifies the node's components of applied entries, starting with the leader. */
 function followLog(
   { storage, spans, keys }: NodeParts,
   { machine, leadership }: Consensus,
@@ -179,7 +179,7 @@ function followLog(
   });
 }
 
-/** Ends the process once its mesh, or its name in it, is another's. */
+/** Exits the process if its mesh is superseded or another process takes over its name. */
 function guardName({ writer, access }: NodeParts, stage: NodeStage): void {
   writer.onSuperseded(endProcess);
   writer.onRival((rival) => {
@@ -189,7 +189,7 @@ function guardName({ writer, access }: NodeParts, stage: NodeStage): void {
   });
 }
 
-/** A leader that leaves on purpose spares the others the wait for an election. */
+/** Transfers leadership on shutdown, so that the others need not wait for an election timeout. */
 async function handOver({ raft }: Consensus): Promise<void> {
   if (raft.softState.role !== "leader") return;
   const transfer = raft.transferLeadership().catch(() => undefined);
@@ -199,7 +199,7 @@ async function handOver({ raft }: Consensus): Promise<void> {
   clearTimeout(timer);
 }
 
-/** The worker is done: the rest is taken down, from what others see to what is on disk. */
+/** After the worker has stopped, shuts down the rest, from the externally visible parts to storage. */
 async function leave(
   { writer, registry, redis, storage, spans, certificates, access, keys }: NodeParts,
   { leadership, raft, links, notices }: Consensus,

@@ -65,9 +65,9 @@ export interface NodeServerOptions {
   /** Name of the mesh. */
   readonly mesh: string;
   readonly meshId: string;
-  /** Meshes that it has taken the place of after a disaster. */
+  /** Meshes that this one replaced in a disaster recovery. */
   readonly supersedes: readonly string[];
-  /** This node, as its calls to others introduce it. */
+  /** This node's identity on calls to others. */
   readonly caller: Caller;
   readonly raft: RaftNode;
   readonly leadership: LeadershipTracker;
@@ -75,11 +75,11 @@ export interface NodeServerOptions {
   readonly schedules: Handlers<"schedules">;
   readonly queues: Handlers<"queues">;
   readonly admissions: LeaderAdmissions;
-  /** A peer says where it is reached. */
+  /** Called when a peer announces its address. */
   readonly introduced: (peer: Introduction) => void;
-  /** Which log stands for each member. */
+  /** The current incarnation of each member. */
   readonly incarnations: Incarnations;
-  /** A peer says what its clock shows. */
+  /** Called when a peer reports its clock. */
   readonly clock: (peer: Introduction, reading: ClockReading) => void;
   readonly reads: TaskReads;
   readonly cluster: ClusterReads;
@@ -88,31 +88,31 @@ export interface NodeServerOptions {
   readonly externalWorkers: ExternalWorkerBackend;
   readonly presence: PresenceService;
   readonly health: HealthService;
-  /** Told how each call ended. */
+  /** Called with the status of each finished call. */
   readonly onCall: CallListener | undefined;
-  /** What this node answers where the leader asks after it. */
+  /** Responds to the leader's liveness probe. */
   readonly respondToProbe: (request: ProbeRequest) => ProbeResponse;
   readonly addressOf: (nodeId: string) => string | undefined;
-  /** Undefined where links may not be impaired. */
+  /** Undefined if link fault injection is disabled. */
   readonly chaos: LinkControl | undefined;
   readonly logger: Logger;
   /** Log time, milliseconds since the epoch. */
   readonly now: () => number;
-  /** Undefined where there is no TLS. */
+  /** Undefined without TLS. */
   readonly certificates: CertificateWatch | undefined;
-  /** Undefined where everybody may do everything. */
+  /** Undefined if all calls are allowed. */
   readonly gate: CallGateOptions | undefined;
-  /** Of calls that are forwarded. Default: no TLS. */
+  /** For forwarded calls. Default: no TLS. */
   readonly peerCredentials: ChannelCredentials | undefined;
-  /** Where this node traces. */
+  /** Set if tracing is on. */
   readonly traced: TracedSubmissions | undefined;
 }
 
 export interface NodeServer extends GrpcServer {
   readonly clients: ClientPool;
-  /** Hands submissions of this node's own handlers to the leader. */
+  /** Forwards submissions from this node's own handlers to the leader. */
   readonly submissions: SubmissionForwarder;
-  /** The same for their steps. */
+  /** Forwards their steps likewise. */
   readonly recordSteps: (request: RecordStepsRequest) => Promise<RecordStepsResponse>;
   readonly sendEvent: (request: SendEventRequest) => Promise<SendEventResponse>;
 }

@@ -1,5 +1,4 @@
-// The wiring of what a node knows of how tasks fare: counted from the log that it applies, and looked at
-// once in each step.
+// Wires up a node's task statistics, which are counted from the applied log and sampled once per step.
 import { setTimeout as pause } from "node:timers/promises";
 import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
 import { isUnserved } from "../../queue/redis/errors.js";
@@ -23,7 +22,7 @@ export interface NodeStatistics {
   stop(): void;
 }
 
-/** Follows the log from the first entry on: to be called before Raft is started. */
+/** Must be called before Raft starts, so that it sees every entry. */
 export function createStatistics(
   { redis, logger }: NodeParts,
   { machine, raft, logTime }: Consensus,
@@ -36,7 +35,7 @@ export function createStatistics(
     redisIndex: () => redis.appliedWatch.applied,
     logIndex: () => machine.appliedIndex,
   });
-  /** Terms that this node led, and of which entries may still come. */
+  /** Terms that this node led and whose entries may still be applied. */
   const ledTerms = new Set<number>();
   raft.onSoftState(({ role, term }) => {
     if (role === "leader") ledTerms.add(term);
@@ -63,7 +62,7 @@ export function createStatistics(
       tasks.sample(counted, now());
       countAtMs = Math.min(countAtMs, startMs + counted.queues.size * COUNT_PAUSE_PER_QUEUE_MS);
     } catch (error) {
-      // What is not known is left open.
+      // The sample is left empty.
       if (!isUnserved(error)) logger.error({ err: error }, "failed to count tasks");
     }
   };
@@ -86,7 +85,7 @@ export function createStatistics(
   let stopped = false;
   const next = (): void => {
     if (stopped) return;
-    // In the middle of a step: by then what was stamped in the one before has been applied.
+    // Sample in the middle of a step, when the previous step's entries have been applied.
     const inMs = FINE_STEP_MS - ((now() + FINE_STEP_MS / 2) % FINE_STEP_MS);
     timer = setTimeout(() => void sample().then(next), inMs);
   };

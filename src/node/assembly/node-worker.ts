@@ -1,5 +1,5 @@
-// The wiring of what a node works: its handlers, the agent that runs them while it holds the lease, the
-// stream to the leader, and the end of all that when the node is to leave.
+// Wires up a node's worker: its handlers, the agent that runs them under a lease, the stream to the leader, and
+// draining.
 import { hasOrderedKey } from "../../contract/worker-protocol.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
@@ -122,7 +122,7 @@ export function createLeaderLink(
   host?.onStatus(() => link.helloChanged());
   host?.onRenewed(() => {
     link.helloChanged();
-    // Where Redis is away the heartbeat writes them later.
+    // If Redis is unavailable, the heartbeat writes them later.
     writer.update({ types: handlers.types }).catch(() => undefined);
   });
   certificates?.onTrouble(() => link.helloChanged());
@@ -142,7 +142,7 @@ export function createDrain(
     drains: machine.drains,
     announce: () => {
       announce();
-      // Where Redis is away the heartbeat writes it later.
+      // If Redis is unavailable, the heartbeat writes it later.
       writer.update({ draining: true }).catch((error: unknown) => {
         logger.debug({ err: error }, "failed to publish the drained state to the registry");
       });
@@ -153,7 +153,7 @@ export function createDrain(
   });
 }
 
-/** @param announce tells the leader what is counted */
+/** @param announce reports the stall counts to the leader */
 export function createStallWatch({ config, logger }: NodeParts, announce: () => void): StallWatch {
   const leaseMs = longLeaseMs(config.worker);
   return new StallWatch({
@@ -167,11 +167,11 @@ export function createStallWatch({ config, logger }: NodeParts, announce: () => 
   });
 }
 
-// What attempts leave in the log of their node, and in that of their task.
+// Writes the output of attempts to the node's log and the task's log.
 
 /**
- * One line for each attempt that did not succeed: whoever reads the log alone is to find it. That of which
- * node it is the logger says by itself.
+ * Logs one line per unsuccessful attempt, so that it can be found from the node's log alone. The logger adds
+ * the node ID.
  */
 export function writeFailure(
   logger: Logger,
@@ -192,32 +192,32 @@ export function writeFailure(
   logger.warn({ ...fields, [logField.error]: error }, `an attempt failed: ${name}: ${message}`);
 }
 
-/** A handler's line in the log of its task. */
+/** Converts a handler's line for its task's log. */
 function storedLine({ attempt }: TaskAssignment, line: LogLine): TaskLogLine {
   const { atMs, level, message, fieldsJson: fields } = line;
   return { atMs, attempt, level, message, fields };
 }
 
-/** A handler's line in the log of the node. */
+/** Writes a handler's line to the node's log. */
 function writeLine(logger: Logger, { taskId, type, attempt }: TaskAssignment, line: LogLine): void {
   if (!logger.isLevelEnabled(line.level)) return;
   const fields = line.fieldsJson === "" ? {} : { fields: JSON.parse(line.fieldsJson) as unknown };
   logger[line.level]({ taskId, taskType: type, attempt, ...fields }, line.message);
 }
 
-// What a node does when the log says that it is to leave: it takes no more work, finishes or hands
-// back what it runs, and lets others lead. It stays a member that learns until its process ends.
+// Drains this node when the log says so. It stops taking work, finishes or hands back running tasks, and yields
+// leadership. It remains a learner until its process exits.
 
 export interface NodeDrainOptions {
   readonly nodeId: string;
-  /** Of this process: the decision on an earlier one is not about this. */
+  /** This process's start time. A drain of an earlier process does not apply to it. */
   readonly startedAtMs: number;
   readonly drains: Pick<DrainTable, "holds">;
-  /** Tells the leader and the registry. */
+  /** Notifies the leader and the registry. */
   readonly announce: () => void;
-  /** Rather follows than leads. */
+  /** Makes the node prefer to be a follower. */
   readonly yieldLeadership: () => void;
-  /** Finishes or hands back what runs. */
+  /** Finishes or hands back running tasks. */
   readonly endWork: () => Promise<void>;
   readonly logger: Logger;
 }
@@ -230,7 +230,7 @@ export class NodeDrain {
     this.#options = options;
   }
 
-  /** The log went on, or the state was restored. */
+  /** Call after an entry is applied or a snapshot is restored. */
   check(): void {
     const { nodeId, startedAtMs, drains, logger } = this.#options;
     if (this.#begun || !drains.holds(nodeId, startedAtMs)) return;

@@ -1,9 +1,8 @@
-// Starts a node: opens its log, registers it, founds or joins the mesh, and sets its parts to work.
+// Starts a node: opens its log, registers it, bootstraps or joins the mesh, and starts its components.
 //
-// This folder puts a node together and takes it apart. What has a state of its own is a class in a file
-// of its own; what only ties parts together lies by whom it serves: the log and who leads by it
-// (node-consensus.ts), the work that this node is given (node-worker.ts), those who call it
-// (node-calls.ts, and node-server.ts for gRPC). node-runtime.ts sets all of that going, and ends it.
+// This folder assembles and shuts down a node. Each stateful component is a class. Wiring is grouped by what it
+// serves: the log and leadership (node-consensus.ts), the worker (node-worker.ts) and callers (node-calls.ts,
+// and node-server.ts for gRPC). node-runtime.ts starts and stops all of them.
 import { hostname } from "node:os";
 import { join } from "node:path";
 import { openAccess, type ProcessAccess } from "../../security/access/process-access.js";
@@ -55,18 +54,18 @@ export interface StartNodeOptions {
   readonly id: string;
   readonly port: number;
   readonly logger: Logger;
-  /** What is wrong with the links on purpose, shared with other nodes. Default: `config.chaos`. */
+  /** Injected link faults, shared with other nodes. Default: `config.chaos`. */
   readonly links?: LinkTable;
-  /** Default: those of the process. Raft's own timers go by none of them. */
+  /** Default: the process's clocks. Raft's timers do not use them. */
   readonly clocks?: Clocks;
-  /** Ends the wait for a mesh to found or to join. */
+  /** Aborts the wait to bootstrap or join a mesh. */
   readonly signal?: AbortSignal;
 }
 
 /**
- * Starts a node: opens its log, registers, founds or joins the mesh, serves.
+ * Starts a node: opens its log, registers, bootstraps or joins the mesh, and serves.
  *
- * @throws NodeFailure with one line for what the user can mend
+ * @throws NodeFailure with a one-line message, if the user can fix the problem
  */
 export async function startNode(options: StartNodeOptions): Promise<RunningNode> {
   const cleanups: (() => Promise<void> | void)[] = [];
@@ -171,7 +170,8 @@ interface NameParts {
 }
 
 /**
- * Resolves once nobody else lives, or starts, under this node's name; to be told when this process answers as it.
+ * Resolves once no other process is running or starting under this node's name. Call the returned function once
+ * this process serves under it.
  * @throws NodeFailure, NameTaken
  */
 async function takeName(
@@ -199,13 +199,13 @@ async function takeName(
   return endTurn;
 }
 
-/** Loads OpenTelemetry only where it is used. */
+/** Loads OpenTelemetry only if it is used. */
 async function openSpans(tracing: Tracing, id: string, log: RaftStorage): Promise<NodeSpans> {
   const module = await import("../tracing/node-spans.js");
   return new module.NodeSpans(tracing, { nodeId: id, bornAtIndex: log.lastIndex() });
 }
 
-/** Under another name a node would vote, and answer, as somebody whom the mesh does not know. */
+/** Under another name, a node would vote and respond as a member that the mesh does not know. */
 function requireOwnFolder(dir: string, storage: RaftStorage, id: string, mesh: string): void {
   const { identity } = storage;
   if (identity === undefined) return;
@@ -229,8 +229,8 @@ function requireOwnFolder(dir: string, storage: RaftStorage, id: string, mesh: s
 }
 
 /**
- * Without a log of its own a node needs Redis to find the others. It waits for one that is away, not
- * for one that somebody has to mend.
+ * A node without a log needs Redis to find the others. It waits for an unavailable Redis, but fails if Redis is
+ * misconfigured.
  */
 async function requireUsable(endpoint: RedisEndpoint, config: Config): Promise<void> {
   const { commandTimeoutMs } = config.redis;
@@ -240,7 +240,7 @@ async function requireUsable(endpoint: RedisEndpoint, config: Config): Promise<v
   throw new NodeFailure(`${describeEndpoint(endpoint)} cannot be used (${reason}); ${remedy}`);
 }
 
-/** Founds or joins the mesh where the node has no log yet; the id of its mesh. */
+/** Bootstraps or joins the mesh if the node has no log yet. Returns the mesh ID. */
 async function found(
   { config, id, logger, signal = new AbortController().signal }: StartNodeOptions,
   parts: Pick<BootstrapOptions, "address" | "registry" | "writer" | "storage"> & {
@@ -273,7 +273,7 @@ function ownMesh(storage: RaftStorage): OwnMesh | undefined {
   const { identity } = storage;
   if (identity === undefined) return undefined;
   const { meshId, supersedes, incarnation } = identity;
-  // Those that founded a mesh which was lost are no members of the one that took its place.
+  // The initial members of a lost mesh are not members of the one that replaced it.
   const membership = supersedes.length > 0 ? remainsOf(storage).membership : storage.membership;
   const members = [...membership.voters, ...membership.learners];
   return {

@@ -1,4 +1,5 @@
-// Notes from the first moment on what a node's Raft and its lease do: before there is anything else of the node.
+// Records a node's Raft and lease events. It is created before the node's other components, so that it misses
+// none.
 import type { RaftEvent, RaftNode } from "../../raft/index.js";
 import { NodeEventLog, noteRaft } from "../reads/self/node-event-log.js";
 import type { NodeParts } from "./node-parts.js";
@@ -8,11 +9,11 @@ export interface OwnAccount {
   readonly nodeEventLog: NodeEventLog;
   readonly raftDid: (happenings: readonly RaftEvent[]) => void;
   readonly leaseChanged: (isHeld: boolean, running: number) => void;
-  /** Since a leader was heard from, or this node led itself; undefined where neither was. */
+  /** Time since this node last heard from a leader or was the leader. Undefined if neither has happened. */
   readonly silentMs: (ticks: number | undefined) => number | undefined;
 }
 
-/** @param raft there once anything happens */
+/** @param raft must be available by the first event */
 export function openAccount({ clocks, config }: NodeParts, raft: () => RaftNode): OwnAccount {
   const nodeEventLog = new NodeEventLog(clocks);
   let ledUntilMs = Number.NEGATIVE_INFINITY;

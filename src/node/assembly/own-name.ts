@@ -1,5 +1,6 @@
-// A node's name is one process's. A copy of a living node's data folder, or a node with an empty one that
-// was given its name, would vote beside it and be called in its place: it ends before anybody hears of it.
+// Ensures that only one process uses a node's name. A copy of a live node's data directory, or an empty node
+// with its name, would vote alongside it and receive its calls. Such a process exits before contacting the mesh
+// as that node.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { responders } from "../api/peers/sighting.js";
@@ -8,13 +9,13 @@ import { NodeFailure } from "./errors.js";
 
 export interface OwnName {
   readonly id: string;
-  /** Undefined where neither disk nor registry knows one: nobody can be this node then. */
+  /** Undefined if neither the disk nor the registry has one. No other process can then be this node. */
   readonly meshId: string | undefined;
   /** host:port at which this process will be reached. */
   readonly address: string;
   /**
-   * Whether the node last lived on another host: that one may answer at this very address, as two containers do
-   * that share a name. Default: no; on its own host it finds out when it listens.
+   * Whether the node last ran on another host, which may respond at this same address, as with two containers
+   * that share a name. Default: false. On the same host, binding the port detects the conflict.
    */
   readonly hasMoved?: boolean;
   /** Default: no TLS. */
@@ -22,8 +23,8 @@ export interface OwnName {
 }
 
 /**
- * Looks whether another process answers as this node.
- * @param places where the node was last known to be, host:port
+ * Checks that no other process responds as this node.
+ * @param places the node's last known addresses, as host:port
  * @throws NodeFailure
  */
 export async function requireOwnName(
@@ -49,15 +50,16 @@ export async function requireOwnName(
 type Registered = Pick<NodeRecord, "id" | "meshId" | "address" | "startedAtMs">;
 
 /**
- * What is to end this process where another one registers in its name. Two can only live at once where the
- * first was frozen or cut off when the second looked for it: the mesh has gone on with the second.
+ * Returns the error with which this process must exit, if a later one has registered under its name. Both can
+ * be alive only if the first was frozen or partitioned when the second checked. The mesh has then continued
+ * with the second.
  */
 export async function heirOf(
   own: Registered,
   rival: Registered,
   channel?: ChannelCredentials,
 ): Promise<NodeFailure | undefined> {
-  // Both look: what they go by must tell them the same.
+  // Both processes run this check, so they must agree on the order.
   const isLater =
     rival.startedAtMs === own.startedAtMs
       ? rival.address > own.address

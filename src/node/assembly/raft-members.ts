@@ -1,7 +1,7 @@
-// Who is in the configuration that a node's Raft has in force.
+// Looks up the members of the current Raft configuration.
 import type { Member, RaftNode } from "../../raft/index.js";
 
-/** host:port of a member, as the configuration has it. */
+/** A member's host:port in the configuration. */
 export function memberAddress(raft: RaftNode, id: string): string | undefined {
   return members(raft).find((member) => member.id === id)?.address;
 }
@@ -11,7 +11,7 @@ export function members(raft: RaftNode): readonly Member[] {
   return [...voters(raft), ...raft.status().membership.learners];
 }
 
-/** Of both configurations while they change. */
+/** During joint consensus, includes the voters of both configurations. */
 export function voters(raft: RaftNode): readonly Member[] {
   const { voters: incoming, outgoing } = raft.status().membership;
   const ids = new Set(incoming.map(({ id }) => id));

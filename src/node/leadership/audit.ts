@@ -1,4 +1,4 @@
-// Holds Redis, the assignment table and the log against one another, and tells every contradiction.
+// Checks Redis, the assignment table and the log for consistency, and reports every contradiction.
 import type { VerifyResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { AssignmentTable } from "../../queue/state/assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
@@ -10,9 +10,9 @@ import { SnapshotReplaced } from "../../raft/index.js";
 import type { LogAudit } from "./log-audit.js";
 import { unavailable } from "../reads/task-reads.js";
 
-/** Contradictions that are told in full; the others are counted. */
+/** Contradictions beyond this limit are only counted. */
 const MAX_TOLD = 100;
-/** How long Redis may take to reflect what the table holds. */
+/** How long to wait for Redis to catch up with the table. */
 const IN_STEP_MS = 10_000;
 const RETRY_AFTER_MS = 5_000;
 
@@ -22,11 +22,11 @@ export interface AuditParts {
   readonly appliedIndex: () => number;
   readonly appliedWatch: AppliedIndexWatch;
   readonly appliedEntry: () => Promise<{ readonly index: number; readonly term: number }>;
-  /** Term of an entry of the log; undefined where it is not kept any more, or not there yet. */
+  /** The term of a log entry. Undefined if it is compacted or does not exist yet. */
   readonly termAt: (index: number) => number | undefined;
   readonly commitIndex: () => number;
   readonly logAudit: Pick<LogAudit, "run">;
-  /** Of a Redis that reflects the log up to `shows` at least. */
+  /** Creates an audit of Redis, which must reflect the log up to at least `shows`. */
   readonly redisAudit: (shows: number, onFinding: (finding: AuditFinding) => void) => RedisAudit;
 }
 
@@ -38,7 +38,7 @@ export class Audit {
     this.#parts = parts;
   }
 
-  /** @throws QueueError "overloaded" while another one is under way, "redis_unavailable" */
+  /** @throws QueueError "overloaded" while another audit is in progress, "redis_unavailable" */
   async run(signal: AbortSignal): Promise<VerifyResponse> {
     if (this.#underWay) {
       throw new QueueError("overloaded", "another audit is in progress", {
@@ -84,7 +84,7 @@ export class Audit {
     const { tasks, running } = await audit.walk(signal);
     await audit.counts(signal);
     await this.#parts.logAudit.run(tableIndex, tell, signal);
-    // What began or ended since the table was read is no contradiction.
+    // An attempt that started or ended after the table was read is not a contradiction.
     for (const run of running) {
       if (run.changedIndex > tableIndex) continue;
       const owner = owned.get(run.taskId);
@@ -105,20 +105,20 @@ export class Audit {
     };
   }
 
-  /** Each task of the table runs in Redis, too, unless a later entry has ended that. */
+  /** Checks that each task in the table is also running in Redis, unless a later entry ended the attempt. */
   async #lookAtOwned(
     owned: ReadonlyMap<string, RunningTask>,
     tableIndex: number,
     tell: (finding: AuditFinding) => void,
   ): Promise<void> {
     const stored = new Map<string, StoredRun>();
-    // What the sets say of them was told by the walk.
+    // The walk has already reported any findings about their sets.
     const audit = this.#parts.redisAudit(tableIndex, () => undefined);
     for (const run of await audit.look("", [...owned.keys()])) stored.set(run.taskId, run);
     for (const [taskId, owner] of owned) {
       const run = stored.get(taskId);
       if (run !== undefined && run.fence >= owner.fence) continue;
-      // Where Redis shows it as ended, so must the table, which is never behind Redis.
+      // If Redis shows the attempt as ended, so must the table, which is never behind Redis.
       if (this.#parts.table.get(taskId)?.fence !== owner.fence) continue;
       const text = run === undefined ? "is not running in Redis" : difference(owner, run);
       tell({ taskId, text: `is run by ${owner.nodeId} (fence ${owner.fence}), and ${text}` });

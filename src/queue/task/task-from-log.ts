@@ -96,7 +96,7 @@ export function isAlike(one: TaskDefinition, other: TaskDefinition): boolean {
     one.debounce === other.debounce &&
     one.retention?.completedMs === other.retention?.completedMs &&
     one.retention?.deadMs === other.retention?.deadMs &&
-    // The default is one object for all; who names one of his own is told whole tasks.
+    // All default backoffs share one object. A caller that sets its own gets full tasks in the response.
     one.backoff === other.backoff
   );
 }

@@ -1,23 +1,23 @@
-// Why no node takes a task: none has its type, none has its labels, or those
-// that have cannot start it now, or are full.
+// Explains why no node takes a task: none has its type or labels, or those that do are full or cannot start it
+// now.
 import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
 import { type Candidate, hasHandler, isHeld, takesQueue } from "../balancing/policy.js";
 import type { QueuedNeed } from "../balancing/openings.js";
 import { listed, loadText, reason } from "./reason.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 
-/** A node that has attached to the leader, and how it stands. */
+/** A node that is attached to the leader, and its state. */
 export interface NodeStanding {
   readonly node: Candidate & { readonly hello: { readonly handlerTrouble: string } };
-  /** In one word, for people. */
+  /** The state for display. */
   readonly state: "active" | "joining" | "paused" | "draining" | "lost";
-  /** Whether it is given work at all, as soon as a slot is free. */
+  /** Whether it can be assigned work when a slot is free. */
   readonly takesWork: boolean;
   /** Slots that may be filled now. */
   readonly freeSlots: number;
 }
 
-/** At most one reason; none where some node has a free slot for the task. */
+/** Returns at most one reason, and none if a node has a free slot for the task. */
 export function nodeReasons(
   all: readonly NodeStanding[],
   { type, requires, queue }: QueuedNeed,
@@ -57,7 +57,7 @@ export function nodeReasons(
   return full.some(({ freeSlots }) => freeSlots > 0) ? [] : [noSlot(full)];
 }
 
-/** @param queue where live workers handle the type, and take none of its tasks */
+/** @param queue set if live workers handle the type, but none of them serves this queue */
 function noType(type: string, queue: string | undefined, away: readonly ConsideredNode[]): Reason {
   const ofQueue = queue === undefined ? "" : ` for the queue ${JSON.stringify(queue)}`;
   const message = `no active worker handles the type ${JSON.stringify(type)}${ofQueue}${awayText(away)}`;
@@ -100,7 +100,7 @@ function noSlot(full: readonly ConsideredNode[]): Reason {
   return reason("no_free_slot", message, { nodes: [...full] });
 }
 
-/** Nodes that could, did they take work. */
+/** Describes the nodes that would be eligible if they were taking work. */
 function awayText(away: readonly ConsideredNode[]): string {
   if (away.length === 0) return "";
   return ` (${listed(away, ({ id, state }) => `${id} is ${state}`)})`;

@@ -1,36 +1,36 @@
-// Why tasks were given to the nodes that run them: what the leader saw when it made an entry with
-// assignments. In memory, of one leader's term, the newest; one small record for each such entry.
+// Records what the leader saw when it made assignments, to explain why a task runs on its node. Keeps one small
+// record in memory for each recent entry of the current term.
 import type { AssignCommand } from "../../gen/mesh/v1/command.js";
 import type { CandidateHello, Opening, PolicyName } from "../balancing/policy.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 
-/** Entries that are remembered. */
+/** Maximum number of entries kept. */
 export const MAX_PLACEMENTS = 1_000;
-/** Nodes that are remembered over all of them: a large mesh remembers fewer entries. */
+/** Maximum number of nodes across all entries, so a large mesh keeps fewer entries. */
 export const MAX_CONSIDERED = 20_000;
 
-/** A node with a free slot, as it was then. */
+/** A node that had a free slot at the time of the assignment. */
 export interface Considered {
   readonly id: string;
   readonly hello: CandidateHello;
   readonly running: number;
   readonly freeSlots: number;
-  /** How many times longer than the middle node it took. */
+  /** Its service time relative to the median node. */
   readonly relativeServiceTime: number;
 }
 
 export interface Placement {
-  /** Of the entry: the fence of what it assigned. */
+  /** The entry's index, which is the fence of its assignments. */
   readonly index: number;
   readonly atMs: number;
   readonly policy: PolicyName;
-  /** Tasks that it gave to nodes. */
+  /** Number of tasks assigned. */
   readonly assigned: number;
-  /** The nodes with a free slot before the first of them. */
+  /** The nodes that had a free slot before the first assignment. */
   readonly considered: readonly Considered[];
 }
 
-/** What was decided: one command per node that got work, and the nodes with the slots they have left. */
+/** One command per node that got work, and the nodes with their remaining slots. */
 interface Decided {
   readonly assigns: readonly AssignCommand[];
   readonly openings: readonly Opening[];
@@ -47,7 +47,7 @@ export class Placements {
     this.#maxConsidered = maxConsidered;
   }
 
-  /** The entry at `index` holds these assignments, made at `atMs`. */
+  /** Records the assignments of the entry at `index`, made at `atMs`. */
   record(index: number, atMs: number, policy: PolicyName, { assigns, openings }: Decided): void {
     const taken = new Map(assigns.map(({ nodeId, assignments }) => [nodeId, assignments.length]));
     const considered = openings.map(({ worker, freeSlots }) => {
@@ -71,7 +71,7 @@ export class Placements {
     }
   }
 
-  /** Undefined where the entry is of an earlier leader, or forgotten. */
+  /** Undefined if the entry is from an earlier leader or has been evicted. */
   of(fence: number): Placement | undefined {
     return this.#byIndex.get(fence);
   }

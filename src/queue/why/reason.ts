@@ -1,11 +1,11 @@
-// One reason among those that explain a task: a stable code, a sentence, and what the sentence names.
+// Builds the reasons that explain a task's state. Each has a stable code, a message and structured details.
 import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
 
-/** Nodes that a reason carries; its sentence names fewer. */
+/** Maximum nodes in a reason's details. Its message names fewer. */
 const MAX_NODES = 50;
 const MAX_NAMED = 5;
 
-/** A reason with these details; all others are absent. */
+/** Details that are not given are left empty. */
 export function reason(code: string, message: string, details: Partial<Reason> = {}): Reason {
   return {
     code,
@@ -22,19 +22,19 @@ export function reason(code: string, message: string, details: Partial<Reason> =
   };
 }
 
-/** What is told of each, with commas between; past a few only how many more there are. */
+/** Joins the first few items with commas, followed by the number of remaining ones. */
 export function listed<T>(all: readonly T[], told: (one: T) => string): string {
   const named = all.slice(0, MAX_NAMED).map(told).join(", ");
   const more = all.length - MAX_NAMED;
   return more > 0 ? `${named} and ${more} more` : named;
 }
 
-/** Milliseconds since the epoch as people read it. */
+/** Formats milliseconds since the epoch for display. */
 export function timeText(ms: number): string {
   return new Date(ms).toISOString();
 }
 
-/** "n1 (20 of 20 run)" and the like. */
+/** For example, "n1 (20 of 20 slots taken)". */
 export function loadText({ id, running, concurrency }: ConsideredNode): string {
   return `${id} (${running} of ${concurrency} slots taken)`;
 }

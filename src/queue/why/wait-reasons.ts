@@ -1,5 +1,5 @@
-// Everything that holds up a task which does not run: read off what the leader decides by, at the cost
-// of one look at each, whatever the backlog.
+// Explains why a task is not running, from the state that the leader schedules by. The cost does not depend on
+// the size of the backlog.
 import type { Reason } from "../../gen/mesh/v1/task_why.js";
 import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
@@ -10,11 +10,11 @@ import { listed, reason, timeText } from "./reason.js";
 
 type StandingsPolicy = Pick<BalancerPolicy, "shareOf">;
 
-/** How well Redis follows the log. */
+/** Whether Redis is keeping up with the log. */
 export interface RedisStanding {
   readonly state:
     { readonly kind: "in-step" } | { readonly kind: "waiting" | "stuck"; readonly reason: string };
-  /** Whether all that waits in it has been looked at in this term. */
+  /** Whether the backlog in Redis has been scanned in this term. */
   readonly isRead: boolean;
 }
 
@@ -22,21 +22,21 @@ export interface WaitReasonsParts {
   readonly gates: Pick<QueueGates, "standingOf" | "keyStandingOf" | "isOrdered">;
   readonly workers: { standings(policy: StandingsPolicy): readonly NodeStanding[] };
   readonly policy: StandingsPolicy;
-  /** Whether the task waits in the leader's memory: it can then be given to a node without Redis. */
+  /** Whether the task is pending in the leader's memory, so that it can be assigned without Redis. */
   readonly isInMemory: (id: string) => boolean;
-  /** Entry that is proposed to give the task to a node. */
+  /** The index of the proposed entry that assigns the task. */
   readonly claimedAt: (id: string) => number | undefined;
   readonly redis: () => RedisStanding;
   readonly now: () => number;
 }
 
-/** How things stand outside of the leader's proposals. */
+/** State that does not depend on the leader's proposals. */
 export interface Standing {
   /** Last entry that is committed and applied here. */
   readonly appliedIndex: number;
   /** Last entry that Redis reflects. */
   readonly redisIndex: number;
-  /** Tasks of its queue that come before it; undefined where Redis does not tell. */
+  /** Number of tasks ahead of it in its queue, if Redis reports it. */
   readonly ahead: number | undefined;
   /** The oldest unfinished task with its concurrency key, if known. */
   readonly keyHeadId?: string | undefined;
@@ -64,7 +64,7 @@ export class WaitReasons {
     this.#parts = parts;
   }
 
-  /** Of a task that is pending or scheduled; at least one. */
+  /** Returns at least one reason for a pending or scheduled task. */
   of(task: Waiting, standing: Standing): Reason[] {
     if (task.status === TaskStatus.SCHEDULED) return this.#ofScheduled(task, standing);
     const claimedAt = this.#parts.claimedAt(task.id);
@@ -75,7 +75,7 @@ export class WaitReasons {
       ...nodeReasons(this.#parts.workers.standings(this.#parts.policy), task),
       ...this.#redisReasons(task.id, standing),
     ];
-    // Those ahead hold up nothing by themselves: they may need other nodes.
+    // Tasks ahead of it do not necessarily block it, because they may need other nodes.
     return [
       ...(reasons.length > 0 ? reasons : [NEXT]),
       ...aheadReasons(task.queue, standing.ahead),
@@ -140,7 +140,7 @@ export class WaitReasons {
     return reasons;
   }
 
-  /** What is at hand runs without Redis: only what has to be read there waits for it. */
+  /** Only tasks that are not in memory wait for Redis. */
   #redisReasons(id: string, { redisIndex, appliedIndex }: Standing): Reason[] {
     if (this.#parts.isInMemory(id)) return [];
     const { state, isRead } = this.#parts.redis();
@@ -206,7 +206,7 @@ function suspensionReasons(
   return reasons.length > 0 ? reasons : [reason("snoozed", `it was snoozed${wakes}`, { atMs })];
 }
 
-/** Ends of attempts after which the next one may have to wait. */
+/** Attempt outcomes that may be followed by a backoff. */
 const BACKS_OFF: ReadonlySet<AttemptOutcome> = new Set([
   AttemptOutcome.FAILED,
   AttemptOutcome.TIMED_OUT,

@@ -1,5 +1,5 @@
-// Brings what only the leader can do to the leader: does it here where this node leads, else calls
-// the node that does, and tries again only where that cannot do the work twice.
+// Runs leader-only operations, locally if this node leads and otherwise by calling the leader. Retries only if
+// the work cannot be done twice.
 import { Metadata } from "@grpc/grpc-js";
 
 import { QueueError } from "../../../contract/errors.js";
@@ -31,7 +31,7 @@ export interface ForwarderOptions {
   readonly clients: ClientPool;
   /** How long a call waits for a leader unless its deadline is earlier; default 2 s. */
   readonly leaderWaitMs?: number;
-  /** Log time as this node knows it, milliseconds since the epoch; default: its clock. */
+  /** Log time as this node knows it, in milliseconds since the epoch. Default: the local clock. */
   readonly now?: () => number;
 }
 
@@ -50,9 +50,11 @@ export class Forwarder {
   }
 
   /**
-   * Does `operation` where the leader is. Throws what the leader refused it with; QueueError
-   * "no_leader" where none was found and nothing was done; "outcome_unknown" where it may have been
-   * done; "not_leader" to a node that handed it on to this one wrongly; "overloaded".
+   * Runs `operation` on the leader. Throws the leader's error, or a QueueError:
+   * - "no_leader" if no leader was found and nothing was done
+   * - "outcome_unknown" if the operation may have taken effect
+   * - "not_leader" if another node forwarded the call here by mistake
+   * - "overloaded"
    */
   async run<Request, Response>(
     operation: LeaderOperation<Request, Response>,
@@ -75,9 +77,9 @@ export class Forwarder {
   }
 
   /**
-   * Sends a change whose expiry is set here; once more where it is refused for that, and so was not done: a
-   * node that was restarted knows of log time what the last entry says, until there is a new one.
-   * @param send is handed log time, milliseconds since the epoch
+   * Sends a change whose expiry is set here, and resends it once if it is rejected for that expiry. A restarted
+   * node knows log time only from its last entry, until a new one arrives.
+   * @param send receives log time, in milliseconds since the epoch
    */
   async inLogTime<T>(send: (nowMs: number) => Promise<T>): Promise<T> {
     try {
@@ -89,13 +91,13 @@ export class Forwarder {
     }
   }
 
-  /** For a client's own call: waits for a leader, and follows it when it changes. */
+  /** For a call directly from a client: waits for a leader, and follows leader changes. */
   async #runPatiently<Request, Response>(
     operation: LeaderOperation<Request, Response>,
     context: CallContext,
   ): Promise<Response> {
     const { request, again, repeat } = operation;
-    // The wall clock may be set while the call waits.
+    // Use the monotonic clock, because the wall clock may be adjusted while the call waits.
     const deadlineMs = performance.now() + timeLeftMs(context);
     const outcome = await retryCall({
       repeat,
@@ -122,13 +124,13 @@ export class Forwarder {
     }
   }
 
-  /** For a call that another node handed on: that node tries again, this one does not. */
+  /** For a forwarded call. The forwarding node does the retrying. */
   async #runOnce<Request, Response>(
     operation: LeaderOperation<Request, Response>,
     context: CallContext,
     hops: number,
   ): Promise<Response> {
-    // A node that has just been elected is told of calls before it can take them.
+    // A newly elected node can receive calls before it is ready to serve them.
     const waitMs = Math.min(this.#leaderWaitMs, FORWARDED_LEADER_WAIT_MS);
     const leader = await findLeader(this.#leadership, waitMs, context.signal).catch(
       (error: unknown) => {
@@ -150,7 +152,7 @@ export class Forwarder {
   }
 }
 
-/** Context of a call that nobody hangs up on, such as one made for several callers. */
+/** A context for a call that is never cancelled, such as one shared by several callers. */
 export function detachedContext(deadlineMs: number): CallContext {
   return { signal: new AbortController().signal, deadlineMs, metadata: new Metadata() };
 }
@@ -159,7 +161,7 @@ function foundNoLeader(failure: CallFailure): boolean {
   return failure.kind === "not-done" && failure.problem?.code === "no_leader";
 }
 
-/** What the node refused it with, as the error that it was. */
+/** Reconstructs the error with which the node rejected the call. */
 function refusal({ problem, error }: Extract<CallFailure, { readonly problem: unknown }>): unknown {
   if (error instanceof QueueError || problem === undefined) return error;
   return queueErrorFrom(problem) ?? error;

@@ -1,5 +1,5 @@
-// One try of what only the leader can do: here where this node leads, else by a call to the node that
-// does, which is given up as soon as another leader is known that can be asked instead.
+// Makes one attempt at a leader-only operation, locally or by calling the leader. A remote call is abandoned as
+// soon as another leader is known.
 import { Metadata } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
 import {
@@ -17,12 +17,12 @@ import { type Answer, callUnary, type PeerStub } from "../../../rpc/transport/un
 import { type CallContext, timeLeftMs } from "../server/unary-call.js";
 import type { LeadershipView, Leadership } from "../handlers.js";
 
-/** How many nodes handed the call on before; absent on a client's call. */
+/** The number of times that a call has been forwarded. Absent on a client's call. */
 export const FORWARDED_METADATA_KEY = "taskmesh-forwarded";
 
 export interface LeaderOperation<Request, Response> {
   readonly request: Request;
-  /** The request where it may have arrived before; default: as the first time. */
+  /** Adapts the request for a resend that may be a duplicate. Default: unchanged. */
   readonly again?: (request: Request) => Request;
   readonly repeat: RepeatEffect;
   readonly local: (request: Request) => Promise<Response>;
@@ -32,7 +32,7 @@ export interface LeaderOperation<Request, Response> {
 export interface LeaderTriesOptions {
   readonly leadership: LeadershipView;
   readonly clients: ClientPool;
-  /** How long a connection to the leader is waited for. */
+  /** Timeout for connecting to the leader. */
   readonly connectMs: number;
 }
 
@@ -43,7 +43,7 @@ export class LeaderTries {
     this.#options = options;
   }
 
-  /** Never rejects. @param hops how many nodes handed the call on before it came here */
+  /** Never rejects. @param hops the number of times that the call has been forwarded */
   async run<Request, Response>(
     operation: LeaderOperation<Request, Response>,
     request: Request,
@@ -84,7 +84,7 @@ export class LeaderTries {
     const end = (): void => {
       ended.abort();
     };
-    // A leader that stands still answers nothing until the deadline: the new one can be asked.
+    // A stalled leader would not respond before the deadline, so switch to the new one.
     const unsubscribe = leadership.onChange(() => {
       const known = leadership.leadership().kind !== "unknown";
       if (known && hasMoved(leadership, leader)) end();
@@ -119,7 +119,7 @@ export class LeaderTries {
   }
 }
 
-/** How many nodes handed the call on before it came here. */
+/** The number of times that the call has been forwarded. */
 export function hopsOf(metadata: Metadata): number {
   const [value] = metadata.get(FORWARDED_METADATA_KEY);
   if (value === undefined) return 0;
@@ -127,7 +127,7 @@ export function hopsOf(metadata: Metadata): number {
   return Number.isInteger(hops) && hops > 0 ? hops : MAX_FORWARD_HOPS;
 }
 
-// Waits for a leader: by event, within a bound, and not longer than the caller does.
+// Waits for a leader to be known, until a timeout or until the caller cancels.
 
 export type KnownLeader = Exclude<Leadership, { kind: "unknown" }>;
 
@@ -140,7 +140,7 @@ export const noLeader = (cause?: unknown): QueueError =>
     cause,
   });
 
-/** Answers at once where a leader is known; throws QueueError "no_leader" after `waitMs`. */
+/** Returns immediately if a leader is known. Throws QueueError "no_leader" after `waitMs`. */
 export async function findLeader(
   view: LeadershipView,
   waitMs: number,
@@ -179,7 +179,7 @@ function leadershipChange(
   });
 }
 
-/** True where another leader than `leader` is known, or none. */
+/** Whether the known leader is no longer `leader`. */
 function hasMoved(view: LeadershipView, leader: KnownLeader): boolean {
   const now = view.leadership();
   if (now.kind !== leader.kind) return true;

@@ -1,5 +1,5 @@
-// Submits tasks at the leader so that each stays one task however often it is sent: every item has
-// its id before it leaves this node.
+// Forwards submissions to the leader. Every item gets its ID before it leaves this node, so that a resend
+// cannot create a second task.
 import { mayMatchExisting } from "../../../queue/state/definition-rules.js";
 import { bulkBytes } from "../../../contract/input/request-limits.js";
 import { QueueError } from "../../../contract/errors.js";
@@ -44,11 +44,11 @@ export class SubmissionForwarder {
     this.#maxItems = maxItems;
   }
 
-  /** One submission; throws what it is refused with. */
+  /** Submits one task. Throws if it is rejected. */
   async one(item: SubmitTaskRequest, context: CallContext): Promise<SubmitTaskResponse> {
-    // Who chooses an id may be sending it for the second time.
+    // A caller that chooses the ID may be resending.
     const resend = item.id !== "";
-    // Whether a unique or debounce key is free is told by Redis: no others have to wait for that.
+    // Unique and debounce keys need a Redis lookup, which must not delay other submissions.
     const result =
       hopsOf(context.metadata) === 0 && !mayMatchExisting(item)
         ? await this.#join(item, resend ? this.#resent : this.#fresh, context)
@@ -67,7 +67,7 @@ export class SubmissionForwarder {
     }
   }
 
-  /** Several submissions; a refused one is refused alone. Throws "too_many_items" past the bound. */
+  /** Submits a batch. Items are rejected individually. Throws "too_many_items" above the limit. */
   async many(request: SubmitTasksRequest, context: CallContext): Promise<SubmitTasksResponse> {
     if (request.items.length > this.#maxItems) {
       throw new QueueError(
@@ -80,7 +80,7 @@ export class SubmissionForwarder {
     return this.#submit(request, context);
   }
 
-  /** Joins single submissions into calls. On its own, each costs the leader twice the CPU time. */
+  /** Batches single submissions. Sent alone, each costs the leader twice the CPU time. */
   #joiner(resend: boolean): Batcher<Single, SubmitTaskResult> {
     return new Batcher({
       dataBytesOf: ({ item }) => bulkBytes(item),
@@ -121,7 +121,7 @@ export class SubmissionForwarder {
     const run = (untilMs: number): Promise<SubmitTasksResponse> =>
       this.#forwarder.run<SubmitTasksRequest, SubmitTasksResponse>(
         {
-          // Who does not know the ids has to be told whole tasks.
+          // A caller that does not know the IDs needs full tasks in the response.
           request: {
             items: named,
             resend,
@@ -137,7 +137,7 @@ export class SubmissionForwarder {
             creditBytes: this.#operations.creditBytes(sender),
           }),
           stub: (peer) => (request, metadata, callOptions, callback) => {
-            // What came with ids may have lain here, while its sender has asked another node.
+            // Items that came with IDs may have been delayed here while their sender tried another node.
             const again = request.resend || chosenHere.size < items.length;
             const handedOn = { ...request, resend: again };
             return peer.tasks.submitTasks(handedOn, metadata, callOptions, callback);
@@ -156,7 +156,7 @@ export class SubmissionForwarder {
   }
 }
 
-/** A task with an id of our own choosing is new to the caller, also where a resend found it. */
+/** A task whose ID this node chose is new to the caller, even if a resend found it to exist. */
 function asCreatedHere(
   result: SubmitTaskResult,
   chosenHere: ReadonlySet<string>,

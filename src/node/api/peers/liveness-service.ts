@@ -1,5 +1,5 @@
-// mesh.v1.LivenessService: a node says that it lives, or finds out whether another one does (the
-// indirect probe of SWIM, Das et al. 2002, §3.1).
+// Implements mesh.v1.LivenessService. A node confirms that it is alive, or probes another node (the indirect
+// probe of SWIM, Das et al. 2002, §3.1).
 import type {
   LivenessServiceServer,
   ProbeRequest,
@@ -11,9 +11,9 @@ import type { EdgeLog } from "../../../rpc/transport/status.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
 
-/** Longest that a probe is handed on for, whatever its caller allows. */
+/** Maximum timeout of a forwarded probe, whatever the caller's deadline. */
 const MAX_PROBE_MS = 5_000;
-/** Share of the caller's time that is left for the answer's way back. */
+/** Share of the caller's time that is reserved for the response. */
 const WAY_BACK_SHARE = 0.2;
 
 export const NOT_REACHED: ProbeResponse = {
@@ -26,14 +26,14 @@ export const NOT_REACHED: ProbeResponse = {
 export interface LivenessServiceOptions {
   readonly meshId: string;
   readonly nodeId: string;
-  /** What this node answers for itself. */
+  /** Builds this node's own response. */
   readonly answer: (request: ProbeRequest) => ProbeResponse;
   readonly addressOf: (nodeId: string) => string | undefined;
   readonly clients: ClientPool;
   readonly log: EdgeLog;
 }
 
-/** mesh.v1.LivenessService: answers for this node, or asks another one on the leader's behalf. */
+/** Responds for this node, or probes another one on the leader's behalf. */
 export function createLivenessService(options: LivenessServiceOptions): LivenessServiceServer {
   const { meshId, nodeId, answer, addressOf, clients, log } = options;
   return {
@@ -52,7 +52,7 @@ export function createLivenessService(options: LivenessServiceOptions): Liveness
   };
 }
 
-/** Never rejects: who cannot be asked is not reached. */
+/** Never rejects. A failed call counts as not reached. */
 export async function probe(
   clients: ClientPool,
   address: string,

@@ -1,4 +1,4 @@
-// mesh.v1.MembershipService: nodes without a log ask to become members; the leader decides.
+// Implements mesh.v1.MembershipService. Nodes without a log ask to join, and the leader decides.
 import type {
   JoinMeshRequest,
   JoinMeshResponse,
@@ -13,9 +13,9 @@ import { unaryHandler } from "../server/unary-call.js";
 
 const MAX_NAME_LENGTH = 256;
 
-/** Done by the leader; on another node this throws QueueError "not_leader". */
+/** Leader-only. On other nodes it throws QueueError "not_leader". */
 export interface LeaderAdmissions {
-  /** Admitted once the node is a learner, else with what is waited for. */
+  /** Reports admission once the node is a learner, or else what it is waiting for. */
   join(request: JoinMeshRequest): Promise<JoinMeshResponse>;
 }
 
@@ -26,7 +26,7 @@ export interface MembershipServiceOptions {
   readonly log: EdgeLog;
 }
 
-/** mesh.v1.MembershipService: lets a node of the same mesh in; done by the leader. */
+/** Admits nodes of the same mesh, forwarding to the leader if necessary. */
 export function createMembershipService(
   options: MembershipServiceOptions,
 ): MembershipServiceServer {
@@ -34,7 +34,7 @@ export function createMembershipService(
   return {
     joinMesh: unaryHandler((request, context) => {
       assertOfMesh(request, options.meshId);
-      // The node that hands it on has looked.
+      // A forwarding node has already checked the name.
       if (hopsOf(context.metadata) === 0) requireCertifiedName(context.metadata, request.nodeId);
       return forwarder.run(
         {

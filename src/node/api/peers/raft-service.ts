@@ -1,5 +1,5 @@
-// raft.v1.RaftService: takes in what other nodes' Raft has to say. What the messages mean, and which
-// link they came over, is for the receiver.
+// Implements raft.v1.RaftService, which receives Raft messages from peers. The receiver interprets the messages
+// and identifies their link.
 import { Metadata, status } from "@grpc/grpc-js";
 
 import type {
@@ -14,28 +14,28 @@ import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 import { MalformedRaftMessage } from "../../../rpc/transport/errors.js";
 
 export interface RaftServiceOptions {
-  /** This node's mesh; a stream that speaks for another one is ended with FAILED_PRECONDITION. */
+  /** A stream from another mesh is closed with FAILED_PRECONDITION. */
   readonly meshId: () => string;
   /**
-   * Takes one batch, of a sender that may not have said who it is; where it throws, the stream is ended and
-   * its sender connects again.
+   * Receives one batch. The sender may not have introduced itself. If this throws, the stream is closed and the
+   * sender reconnects.
    */
   readonly receive: (messages: readonly RaftMessage[], sender: Introduction | undefined) => void;
-  /** A peer says where it is reached. */
+  /** Called when a peer announces its address. */
   readonly introduced?: (peer: Introduction) => void;
-  /** A peer that has introduced itself says what its clock shows. */
+  /** Called when an introduced peer reports its clock. */
   readonly clock?: (peer: Introduction, reading: ClockReading) => void;
   /** A peer that has introduced itself reports the delay of its event loop. */
   readonly loopDelay?: (peer: Introduction, delayMs: number) => void;
   readonly log: EdgeLog;
 }
 
-/** raft.v1.RaftService: hands what peers of this mesh send to `receive`; refuses any other peer. */
+/** Passes messages from peers of this mesh to `receive`, and rejects all other peers. */
 export function createRaftService(options: RaftServiceOptions): RaftServiceServer {
   const { meshId, receive, log } = options;
   return {
     exchange: (call) => {
-      // Nothing is ever answered on the stream: its headers are how the sender learns that it stands.
+      // The stream has no responses, so the headers tell the sender that it is established.
       call.sendMetadata(new Metadata());
       let refused = false;
       let sender: Introduction | undefined;
@@ -44,7 +44,7 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
         call.emit("error", { code, details });
       };
       call.on("data", (batch: ExchangeRequest) => {
-        // Batches that were sent before the refusal arrived still come in: they are dropped.
+        // Drop batches that were sent before the peer saw the rejection.
         if (refused) return;
         const own = meshId();
         if (batch.meshId !== own) {

@@ -1,4 +1,4 @@
-// Who answers at an address: asked where something must not begin beside a process that lives.
+// Finds out who is listening at an address, before an action that is unsafe alongside a live process.
 import { connect } from "node:net";
 import { Metadata } from "@grpc/grpc-js";
 import { parseHostPort } from "../../../contract/input/host-port.js";
@@ -8,17 +8,17 @@ const CONNECT_MS = 1_500;
 const RESPONSE_MS = 2_000;
 
 export type Sighting =
-  /** Nothing takes a connection there. */
+  /** Nothing accepts connections there. */
   | { readonly kind: "nobody" }
-  /** Something does, and does not say who it is: a node that stands still may be one. */
+  /** Something accepts connections but does not identify itself. It may be a stalled node. */
   | { readonly kind: "silent"; readonly reason: string }
   | { readonly kind: "node"; readonly nodeId: string; readonly meshId: string };
 
-/** Asks once; takes up to 5 s where an address swallows what is sent to it. Never rejects. */
+/** Makes one attempt, which takes up to 5 s if the address drops packets. Never rejects. */
 export async function responders(clients: ClientPool, address: string): Promise<Sighting> {
   const peer = clients.at(address);
   if (!(await isConnected(peer, Date.now() + CONNECT_MS))) {
-    // The kernel takes connections for a process that is frozen, which may go on at any moment.
+    // The kernel accepts connections for a frozen process, which may resume at any moment.
     return (await takesConnections(address))
       ? { kind: "silent", reason: "it accepts connections but does not respond" }
       : { kind: "nobody" };

@@ -1,5 +1,5 @@
-// A caller who does not reach everything. What is in other queues is to him as if it were not there; a queue that he
-// names himself he is refused in words.
+// A caller with scoped access. Tasks in other queues appear not to exist. Naming such a queue explicitly is
+// rejected with an explanation.
 import { createHash } from "node:crypto";
 import { HIDDEN_PAYLOAD, type Reach } from "../../../security/access/grants.js";
 import type { Operation } from "../../../gen/mesh/v1/operation.js";
@@ -40,7 +40,7 @@ const EVERY_TASK = TaskFilter.decode(new Uint8Array());
 export class NarrowCaller {
   readonly #reach: CallerReach;
   readonly #findTask: FindTask;
-  /** Tasks of this answer that the same call has made. */
+  /** Tasks in the response that this call created. */
   readonly #ownTasks = new WeakSet<object>();
   readonly #hidden = new Map<string, Promise<boolean>>();
 
@@ -49,7 +49,7 @@ export class NarrowCaller {
     this.#findTask = findTask;
   }
 
-  /** Those that he is held to; undefined where he reaches all. */
+  /** The caller's queues, or undefined if it can access all. */
   get queues(): readonly string[] | undefined {
     const { queues } = this.#reach;
     return queues === "all" ? undefined : [...queues];
@@ -67,14 +67,14 @@ export class NarrowCaller {
     throw new QueueError("forbidden", message, { field });
   }
 
-  /** @throws QueueError "not_found", for a task of another queue as for none */
+  /** @throws QueueError "not_found", also for a task in another queue */
   async requireTask(id: string): Promise<void> {
     if (this.#reach.queues === "all") return;
     const { queue } = await this.#findTask(id);
     if (!this.reaches(queue)) throw noTask(id);
   }
 
-  /** @throws QueueError "not_found", "forbidden" where he must not know what the task is given */
+  /** @throws QueueError "not_found", or "forbidden" if the caller may not read the task's payloads */
   async requirePayload(id: string): Promise<void> {
     if (await this.opensTask(id)) return;
     throw new QueueError("forbidden", "reading task logs requires the operate role");
@@ -87,7 +87,7 @@ export class NarrowCaller {
     return this.opens(queue);
   }
 
-  /** Whether there is a task with this id that he must not know of. */
+  /** Whether a task with this ID exists outside the caller's queues. */
   isHidden(id: string): Promise<boolean> {
     const isHidden = this.#hidden.get(id) ?? this.#lookUpHidden(id);
     this.#hidden.set(id, isHidden);
@@ -104,8 +104,8 @@ export class NarrowCaller {
   }
 
   /**
-   * What he asks for, in his queues alone; undefined where nothing is left of it.
-   * @throws QueueError "forbidden" for a text that is looked for in what is hidden from him
+   * Restricts a filter to the caller's queues. Undefined if none of them match.
+   * @throws QueueError "forbidden" for a text search, which would cover hidden payloads
    */
   filter(asked: TaskFilter | undefined, queue = ""): TaskFilter | undefined {
     const filter = asked ?? EVERY_TASK;
@@ -120,32 +120,32 @@ export class NarrowCaller {
     return isNothing ? undefined : { ...filter, queues: [...queues] };
   }
 
-  /** Whether he sees what tasks of the queue are given, and what comes of them. */
+  /** Whether the caller may read the data and results of the queue's tasks. */
   opens(queue: string): boolean {
     return isIn(this.#reach.payloads, queue);
   }
 
   /**
-   * The request under an operation that is of callers with his queues alone: repeated under the id of somebody else's
-   * call, it would be answered with what that one was told.
+   * Scopes the request's operation ID to the caller's queues. Otherwise, reusing another caller's ID would
+   * return that caller's response.
    */
   asHisOwn(request: unknown): unknown {
     const { queues } = this;
     if (queues === undefined || !isOperated(request)) return request;
     const { operation } = request;
-    // One that is no id is refused in its own words.
+    // Leave an invalid ID for the usual validation to reject.
     if (!isOperationId(operation.id)) return request;
     const whose = JSON.stringify([operation.id, queues.toSorted()]);
     const id = createHash("sha256").update(whose).digest("base64url");
     return { ...request, operation: { ...operation, id } };
   }
 
-  /** What the task was given is no secret to him: it has come with this call. */
+  /** Marks a task whose payload the caller may see, because it came with this call. */
   hasGiven(task: Task): void {
     this.#ownTasks.add(task);
   }
 
-  /** An answer without what is hidden from him: whatever has data and a queue is a task. */
+  /** Removes hidden payloads from a response. Any object with data and a queue is treated as a task. */
   shown<T>(answer: T): T {
     return this.#reach.payloads === "all" ? answer : (this.#withoutPayloads(answer) as T);
   }
@@ -180,7 +180,7 @@ function isIn(reach: Reach, queue: string): boolean {
   return reach === "all" || reach.has(queue === "" ? DEFAULT_QUEUE : queue);
 }
 
-/** In the words in which the mesh says it of any id. */
+/** Identical to the error for a task that does not exist. */
 function noTask(id: string): QueueError {
   return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
 }

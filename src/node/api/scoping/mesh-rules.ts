@@ -1,11 +1,11 @@
-// mesh.v1.QueueService, ScheduleService and ClusterService for callers who reach some queues only.
+// Scoping rules for mesh.v1.QueueService, ScheduleService and ClusterService.
 import { NodeRole } from "../../../gen/mesh/v1/cluster_service.js";
 import type { ScheduleState } from "../../../gen/mesh/v1/schedule.js";
 import { QueueError } from "../../../contract/errors.js";
 import type { NarrowCaller, Ask, ScopeRules } from "./caller.js";
 
 const DEFAULT_LISTED = 100;
-/** Schedules that are looked through at a time. */
+/** Schedules scanned per page. */
 const PAGE = 1_000;
 
 export const MESH_RULES = {
@@ -58,7 +58,7 @@ export const MESH_RULES = {
     return ask("syncSchedules", { ...request, within: queues && { queues } });
   },
   deleteSchedule: async (request, caller, ask) => {
-    // Once it is deleted, a repeated call is told so by the service.
+    // If it is already deleted, the service responds to the repeated call.
     const there = await scheduleNamed(request.name, ask);
     if (there !== undefined && !isOwn(there, caller)) throw noSchedule(request.name);
     return ask("deleteSchedule", request);
@@ -95,7 +95,7 @@ export const MESH_RULES = {
   getStatistics: async (request, caller, ask) => {
     const answer = await ask("getStatistics", request);
     if (caller.queues === undefined) return answer;
-    // A type is counted over all queues.
+    // Type statistics span all queues, so they are omitted.
     return {
       ...answer,
       queues: answer.queues.filter(({ name }) => caller.reaches(name)),

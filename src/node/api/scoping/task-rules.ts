@@ -1,4 +1,4 @@
-// mesh.v1.TaskService for callers who reach some queues only.
+// Scoping rules for mesh.v1.TaskService.
 import { QueueError } from "../../../contract/errors.js";
 import { SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
 import {
@@ -39,7 +39,7 @@ export const TASK_RULES = {
     const held = await Promise.all(request.items.map((item) => heldOrRejected(item, caller)));
     const asked = held.filter((one) => "item" in one);
     const items = asked.map(({ item }) => item);
-    // What he may know of a task is told by the whole of it.
+    // Scoping needs the full task to decide what the caller may see.
     const { results, creditBytes } = await ask("submitTasks", { ...request, items, brief: false });
     const answers = results.map((result, at) => shownResult(result, asked[at], caller));
     const all = held.map((one) => ("item" in one ? (answers.shift() ?? NO_RESULT) : one));
@@ -102,7 +102,7 @@ export const TASK_RULES = {
     const isVisible = ({ queue, notice }: typeof message): boolean =>
       caller.reaches(queue) && (notice === undefined || caller.opens(queue));
     if (message.queue !== "") return isVisible(message) ? message : undefined;
-    // Several changes together, or none: then it tells how far the watch has come.
+    // A batch of changes. It is sent even if empty, because it reports the watch's position.
     const changes = message.changes.filter(isVisible);
     return { ...message, changes };
   },
@@ -157,8 +157,9 @@ function refused(error: unknown): SubmitTaskResult {
 }
 
 /**
- * By its key, or its id, a submission may be a task that is there already: how that went is for those who may read.
- * @throws QueueError "gone" where that is of another queue
+ * A submission's key or ID may match an existing task. Its error and history are shown only to callers that may
+ * read them.
+ * @throws QueueError "gone" if that task is in another queue
  */
 function ownResponse(
   answer: SubmitTaskResponse,
@@ -175,15 +176,15 @@ function ownResponse(
   throw notThere(asked);
 }
 
-/** Without the id of the task that has the key: it may be of another queue. */
+/** Omits the ID of the task that holds the key, because it may be in another queue. */
 function keyTaken(id: string): QueueError {
   const message = `another unfinished task has the uniqueKey of ${id}: retry after it finishes`;
   return new QueueError("not_retryable", message, { field: "uniqueKey" });
 }
 
 /**
- * Keys are of the whole mesh, so that one which is taken in another queue has to be refused. He is told the same of it as of a
- * task of his own that was removed, and no id: neither that there is one elsewhere, nor how it went.
+ * Keys span the mesh, so one that is taken in another queue must be rejected. The error is the same as for a
+ * removed task of the caller's own, and reveals nothing about the other task.
  */
 function notThere({ idempotencyKey, uniqueKey }: SubmitTaskRequest): QueueError {
   const field = idempotencyKey !== "" ? "idempotencyKey" : uniqueKey !== "" ? "uniqueKey" : "id";
@@ -225,8 +226,8 @@ async function changeTasks(
   return ask("changeTasks", request.descendants === true ? scoped(narrowed, caller) : narrowed);
 }
 
-// Tasks in `after` that the caller must not know of. The mesh looks at many other things before it misses a task, and so
-// it is asked with one in their place that there is none of: he is told what he would be told of an id that nobody has.
+// Hides tasks in `after` that are outside the caller's queues. Each is replaced with an ID that does not exist,
+// so the mesh runs its checks in the usual order and returns the same error as for an unknown ID.
 
 const newId = taskIds();
 /** Each lookup reads a whole task. */
@@ -234,7 +235,7 @@ const LOOKUPS_IN_FLIGHT = 100;
 
 export interface AskedWithout {
   readonly item: SubmitTaskRequest;
-  /** What the mesh says of that item, with the ids that the caller has named. */
+  /** Restores the caller's IDs in an error message about the item. */
   readonly inHisWords: (message: string) => string;
 }
 

@@ -1,6 +1,5 @@
-// The gate of a node that asks who calls: before any handler sees a call it is established who sent it, by its
-// token or by the certificate of the connection, and whether that may call the method. What is served later is
-// behind it, too.
+// Authenticates and authorizes every gRPC call before a handler sees it. The caller is identified by its token
+// or by the connection's certificate. The check also covers services that are added later.
 import { X509Certificate } from "node:crypto";
 import type { ServerHttp2Session } from "node:http2";
 import {
@@ -39,32 +38,32 @@ import { StandingCalls } from "../../../security/access/standing-calls.js";
 import { markReach } from "./caller-reach.js";
 import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
 
-/** Set here and never taken from outside: the node whose certificate the caller has. */
+/** The node named in the caller's certificate. Set here, and never accepted from the caller. */
 const CERTIFIED_NODE_KEY = "taskmesh-certified-node";
 
 const NONE: Reach = new Set();
 
 export interface CallGateOptions {
-  /** That this node is of. */
+  /** The name of this node's mesh. */
   readonly mesh: string;
-  /** Whether callers have certificates: there is TLS. */
+  /** Whether TLS is on, so that callers have certificates. */
   readonly certified: boolean;
-  /** Where callers have tokens. */
+  /** Undefined if tokens are not configured. */
   readonly tokens: KnownTokens | undefined;
   readonly rates: CallRates;
-  /** Whether only who may operate sees what tasks are given, and what comes of them. */
+  /** Whether task data and results require the operate role. */
   readonly hidesPayloads: boolean;
-  /** Where is written down who has changed what. */
+  /** Records who changed what. */
   readonly audit: AuditLog | undefined;
 }
 
-/** Refuses what its caller may not do, whatever the service. */
+/** An interceptor that rejects unauthorized calls to any service. */
 export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
   const { mesh, certified, tokens, rates, audit, hidesPayloads } = options;
   const certifiedOf = certified ? certifiedSenders(mesh) : () => ANYBODY;
   const standing = tokens && new StandingCalls(tokens);
   return ({ path }, call) => {
-    // What the table does not know is for nobody but nodes.
+    // Methods that are not in the table are restricted to nodes.
     const right = GRPC_RIGHTS.get(path) ?? "mesh";
     const isWrittenDown = audit !== undefined && isAudited(right);
     // Rate limits and the audit log apply to each call that a stream carries.
@@ -84,14 +83,14 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
       const identify = (address?: () => string): Principal =>
         callerBy(certifiedOf(call), shown, tokens, address);
       const sender = identify(() => addressOf(call));
-      // What a gateway hands on is written down there, with the address of its caller.
+      // A gateway audits the calls that it forwards, with its own caller's address.
       if (isWrittenDown && !isHandedOn(metadata, sender)) who = nameOf(sender);
       const named = callerNamedIn(metadata, sender);
       if (named !== undefined && "code" in named) return new QueueError(named.code, named.message);
       const caller = named ?? sender;
       const refusal = rejectionOf(caller, right) ?? impostureIn(metadata, sender);
       if (refusal !== undefined) {
-        // His CA may be trusted a moment later, which only another connection finds out.
+        // Close the session: the client's CA may become trusted soon, which only a new handshake detects.
         if (sender.kind === "stranger" && tokens === undefined) sessionOf(call)?.close();
         const { code, message, retryAfterMs } = refusal;
         return new QueueError(code, message, { retryAfterMs });
@@ -99,11 +98,11 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
       takeRate = () => rates.take(sender);
       const retryAfterMs = takeRate();
       if (retryAfterMs > 0) return tooMany(retryAfterMs);
-      // Nothing behind the gate has a use for it.
+      // No handler needs the token.
       metadata.remove("authorization");
       markCertified(metadata, sender);
       const queues = reachBy(caller, right) ?? NONE;
-      // By its key a submission may be answered with a task of somebody else's.
+      // A submission's key may match another caller's task, which is then returned.
       const opening = hidesPayloads ? "operate" : right === "submit" ? "read" : undefined;
       const payloads = opening === undefined ? "all" : (reachBy(caller, opening) ?? NONE);
       markReach(metadata, { queues, payloads });
@@ -116,7 +115,7 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
     const gate = new ServerInterceptingCall(call, {
       start: (next) =>
         next({
-          // Comes after every end of a call.
+          // Fires whenever a call ends, not only on cancellation.
           onCancel: () => leave?.(),
           onReceiveMetadata: (metadata, goOn) => {
             const decide = (): void => {
@@ -131,7 +130,7 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
           onReceiveMessage: (message: object, goOn) => {
             if (who !== undefined) target ||= targetOf(message);
             messages += 1;
-            // Opening the stream has paid for its first call.
+            // The first call was charged when the stream was opened.
             const retryAfterMs = carriedPath !== undefined && messages > 1 ? takeRate() : 0;
             goOn(retryAfterMs > 0 ? { ...message, rejection: tooMany(retryAfterMs) } : message);
           },
@@ -156,7 +155,7 @@ function refuse(call: Pick<InterceptedCall, "sendStatus">, refusal: QueueError):
   call.sendStatus(statusOf(problemFrom(refusal)));
 }
 
-/** Without its port. */
+/** The peer's address without its port. */
 function addressOf(call: Pick<InterceptedCall, "getPeer">): string {
   return call.getPeer().replace(/:\d+$/, "");
 }
@@ -171,9 +170,9 @@ function ended(): QueueError {
 }
 
 /**
- * Holds a node to its name: under TLS it speaks for the one in its certificate alone.
- * @param metadata of its call
- * @param nodeIds as whom it speaks
+ * Under TLS, checks that a node acts only under the name in its certificate.
+ * @param metadata of the call
+ * @param nodeIds the identities that it claims
  * @throws QueueError "forbidden"
  */
 export function requireCertifiedName(metadata: Metadata, ...nodeIds: readonly string[]): void {
@@ -185,14 +184,14 @@ export function requireCertifiedName(metadata: Metadata, ...nodeIds: readonly st
   throw new QueueError("forbidden", reason);
 }
 
-/** Whose call it is that somebody hands on; undefined where it is his own. */
+/** The caller on whose behalf a call is forwarded, or undefined for the sender's own call. */
 function callerNamedIn(
   metadata: Metadata,
   sender: Principal,
 ): GrantedPrincipal | AccessRejection | undefined {
   const named = textIn(metadata, CALLER_KEY);
   if (named === undefined) return undefined;
-  // Who has proven nothing is told that first.
+  // An unauthenticated sender gets the authentication error first.
   if (sender.kind === "stranger") return undefined;
   if (!mayNameCallers(sender)) {
     return {
@@ -204,7 +203,7 @@ function callerNamedIn(
   return parseCaller(named) ?? { code: "forbidden", message: unreadable };
 }
 
-/** Where nobody has to prove anything, a gateway is known by its manners. */
+/** Without authentication, a gateway is recognized by its metadata. */
 function isHandedOn(metadata: Metadata, sender: Principal): boolean {
   return sender.kind === "anybody" ? isOfMesh(metadata) : mayNameCallers(sender);
 }
@@ -220,7 +219,7 @@ function markCertified(metadata: Metadata, principal: Principal): void {
   metadata.set(CERTIFIED_NODE_KEY, principal.identity.name);
 }
 
-/** Whoever introduces himself as a member must be that member. */
+/** A caller that claims to be a member must have that member's certificate. */
 function impostureIn(metadata: Metadata, principal: Principal): AccessRejection | undefined {
   const claimed = claimedSender(metadata);
   if (claimed === undefined || principal.kind !== "certified") return undefined;
@@ -230,20 +229,20 @@ function impostureIn(metadata: Metadata, principal: Principal): AccessRejection 
   return { code: "forbidden", message };
 }
 
-/** What a request is about: its id, or its name. */
+/** The ID or name that a request refers to. */
 function targetOf(message: unknown): string {
   if (typeof message !== "object" || message === null) return "";
   const fields = ["id", "name", "to"].map((key): unknown => Reflect.get(message, key));
   return fields.find((value): value is string => typeof value === "string" && value !== "") ?? "";
 }
 
-// Whom the connection of a call stands for, by its certificate.
+// Identifies the sender of a call by its connection's certificate.
 
 export type InterceptedCall = Parameters<ServerInterceptor>[1];
 
-/** @param mesh that is called */
+/** @param mesh the name of this node's mesh */
 function certifiedSenders(mesh: string): (call: InterceptedCall) => Principal {
-  // A certificate takes 70 µs to be read, and is the same for all calls of a connection.
+  // Cached per connection, because parsing a certificate takes 70 µs.
   const known = new WeakMap<object, Principal>();
   return (call) => {
     const session = sessionOf(call);
@@ -257,7 +256,7 @@ function certifiedSenders(mesh: string): (call: InterceptedCall) => Principal {
   };
 }
 
-/** The HTTP/2 session of a call; grpc-js keeps it to itself, under the interceptors that came before. */
+/** The HTTP/2 session of a call. grpc-js keeps it private, beneath the earlier interceptors. */
 function sessionOf(call: object): ServerHttp2Session | undefined {
   let inner: unknown = call;
   while (isObject(inner) && "nextCall" in inner) inner = inner.nextCall;
@@ -268,7 +267,7 @@ function sessionOf(call: object): ServerHttp2Session | undefined {
 
 const isObject = (value: unknown): value is object => typeof value === "object" && value !== null;
 
-/** As grpc-js tells it, which is nothing of certificates that do not count. */
+/** Uses the auth context of grpc-js, which omits untrusted certificates. */
 function principalIn(
   { sslPeerCertificate }: ReturnType<InterceptedCall["getAuthContext"]>,
   mesh: string,

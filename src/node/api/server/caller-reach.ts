@@ -1,20 +1,19 @@
-// Which queues the caller of a call reaches, in its metadata: the gate of a node writes it there, and who answers
-// goes by it.
+// Passes the caller's allowed queues from the access check to the handlers, in the call's metadata.
 import type { Metadata } from "@grpc/grpc-js";
 import type { Reach } from "../../../security/access/grants.js";
 
-/** Set by the gate and never taken from outside. */
+/** Set by the access check, and never accepted from the caller. */
 const QUEUES_KEY = "taskmesh-queues";
 const PAYLOADS_KEY = "taskmesh-payloads";
 
-/** What the caller of a call is held to. */
+/** The caller's scope. */
 export interface CallerReach {
   readonly queues: Reach;
-  /** Queues of whose tasks he sees the data and the results. */
+  /** Queues whose task data and results the caller may read. */
   readonly payloads: Reach;
 }
 
-/** To be called for every call that is let in. */
+/** Must be called for every admitted call. */
 export function markReach(metadata: Metadata, { queues, payloads }: CallerReach): void {
   for (const [key, reach] of [
     [QUEUES_KEY, queues],
@@ -25,7 +24,7 @@ export function markReach(metadata: Metadata, { queues, payloads }: CallerReach)
   }
 }
 
-/** Undefined where the caller reaches all. */
+/** Undefined if the caller is unrestricted. */
 export function reachIn(metadata: Metadata): CallerReach | undefined {
   const [queues, payloads] = [QUEUES_KEY, PAYLOADS_KEY].map((key): Reach => {
     const [names] = metadata.get(key);

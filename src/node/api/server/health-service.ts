@@ -1,4 +1,4 @@
-// grpc.health.v1.Health: which services of this node serve, for load balancers and probes.
+// Implements grpc.health.v1.Health, for load balancers and probes.
 import type { Server } from "@grpc/grpc-js";
 import { HealthImplementation } from "grpc-health-check";
 
@@ -24,25 +24,25 @@ export const HEALTH_SERVICES = [
 export type HealthServiceName = (typeof HEALTH_SERVICES)[number];
 
 export class HealthService {
-  // A node that has just started serves nothing until it says so.
+  // Every service starts as not serving.
   readonly #health = new HealthImplementation(
     Object.fromEntries(HEALTH_SERVICES.map((name) => [name, "NOT_SERVING"] as const)),
   );
   readonly #serving = new Map<HealthServiceName, boolean>();
 
-  /** Watchers hear of it at once where it is a change. */
+  /** Watchers are notified immediately of a change. */
   setServing(service: HealthServiceName, serving: boolean): void {
     if ((this.#serving.get(service) ?? false) === serving) return;
     this.#serving.set(service, serving);
     this.#health.setStatus(service, serving ? "SERVING" : "NOT_SERVING");
   }
 
-  /** Says the same of every service at once, as when the node starts or stops. */
+  /** Sets every service, for example when the node starts or stops. */
   setAllServing(serving: boolean): void {
     for (const name of HEALTH_SERVICES) this.setServing(name, serving);
   }
 
-  /** Adds grpc.health.v1.Health to a server that does not listen yet. */
+  /** Must be called before the server listens. */
   addToServer(server: Server): void {
     this.#health.addToServer(server);
   }

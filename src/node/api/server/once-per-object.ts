@@ -1,6 +1,6 @@
-// What is made of an object that many share is made once.
+// Memoizes values that are derived from shared objects.
 
-/** `make`, whose result is kept for as long as the object itself: neither must change. */
+/** Caches the result of `make` for the lifetime of its argument. Neither may be mutated. */
 export function oncePerObject<From extends object, Made extends object>(
   make: (from: From) => Made,
 ): (from: From) => Made {
@@ -18,7 +18,7 @@ interface Responding<Response> {
   readonly responseSerialize: (response: Response) => Buffer;
 }
 
-/** The method, with the bytes of a response kept for as long as the response itself: it must not change. */
+/** Caches a method's serialized responses for the lifetime of each response, which must not be mutated. */
 export function serializedOnce<Response extends object, Method extends Responding<Response>>(
   method: Method & Responding<Response>,
 ): Method {

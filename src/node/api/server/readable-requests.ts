@@ -1,6 +1,6 @@
-// A request that cannot be decoded is the caller's fault and answered as such: gRPC by itself would
-// call it INTERNAL, as if the node had failed. Strings that are no UTF-8 are among them: protobuf's
-// decoder would take each of their bytes for the same U+FFFD.
+// Reports an undecodable request as the caller's error. By default gRPC returns INTERNAL, as if the node had
+// failed. Invalid UTF-8 is rejected too, because protobuf's decoder would replace every invalid byte with
+// U+FFFD.
 import type { StatusObject, UntypedHandleCall, ServiceDefinition } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
 import { MeteredReader, TooManyRecords } from "../../../contract/input/metered-reader.js";
@@ -14,7 +14,7 @@ const SUBMISSIONS: ReadonlySet<string> = new Set([
   "streamSubmissions",
 ]);
 
-/** Stands in the place of a request that could not be decoded. */
+/** A placeholder for a request that could not be decoded. */
 class Unreadable {
   constructor(readonly reason: string) {}
 
@@ -25,9 +25,9 @@ class Unreadable {
 }
 
 /**
- * The service with each undecodable single request answered INVALID_ARGUMENT. A stream with one ends,
- * with INTERNAL, as gRPC has it, which keeps the reason to itself: but for a message that takes too much memory, whose
- * sender has to learn of the bound.
+ * Wraps a service so that an undecodable single request gets INVALID_ARGUMENT. A request stream ends with
+ * gRPC's usual INTERNAL and no reason, unless the message needs too much memory: its sender must learn the
+ * limit.
  */
 export function readable({ definition, implementation }: ServedService): ServedService {
   const served = Object.entries(definition).map(([name, method]) => {
@@ -89,7 +89,7 @@ interface StreamCall {
   emit(event: string, ...values: readonly unknown[]): boolean;
 }
 
-/** The stream ends with the first message that is refused; what comes behind it is dropped. */
+/** Ends the stream at the first rejected message, and drops later ones. */
 function guardedStream(handler: UntypedHandleCall): UntypedHandleCall {
   const inner = handler as unknown as (call: StreamCall, answer?: unknown) => void;
   const serve = (call: StreamCall, answer?: unknown): void => {
@@ -130,11 +130,11 @@ function guarded(handler: UntypedHandleCall): UntypedHandleCall {
   return serve as UntypedHandleCall;
 }
 
-// Narrows the size of the messages of one service: the server's own bound is that of its largest.
+// Limits the message size of one service. The server's own limit is that of its largest service.
 
 /**
- * The definition with every request over `maxBytes` refused before it is decoded; the call then ends
- * with INTERNAL, as gRPC does for whatever cannot be decoded.
+ * Rejects requests over `maxBytes` before decoding them. The call ends with INTERNAL, as for any undecodable
+ * message.
  */
 export function boundedRequests(
   definition: ServiceDefinition,

@@ -1,6 +1,5 @@
-// What server reflection answers: the .proto files of the node as they were compiled, comments
-// included, found by file, symbol or extension.
-// Source: https://github.com/grpc/grpc/blob/master/doc/server-reflection.md
+// Builds server reflection responses: the node's compiled .proto files, with comments, looked up by file,
+// symbol or extension. Source: https://github.com/grpc/grpc/blob/master/doc/server-reflection.md
 import {
   type DescEnum,
   type DescExtension,
@@ -21,7 +20,7 @@ type Answer = NonNullable<ServerReflectionResponse["messageResponse"]>;
 const registry = loadProtoFiles();
 const symbols = indexSymbols(registry.files);
 
-/** The answer to one question; one that has none is answered with an error within the answer. */
+/** Responds to one request. A failed lookup is reported inside the response. */
 export function reflectionResponse(request: ServerReflectionRequest): ServerReflectionResponse {
   return {
     validHost: request.host,
@@ -57,11 +56,11 @@ function listServices(): Answer {
   return { $case: "listServicesResponse", value: { service } };
 }
 
-/** The file, and after it all that it stands on. */
+/** The file, followed by its transitive dependencies. */
 function files(file: DescFile | undefined, what: string): Answer {
   if (file === undefined) return failure(status.NOT_FOUND, `there is no ${what}`);
   const found = new Set([file]);
-  // What is added on the way is visited, too.
+  // Iteration also visits the files that are added meanwhile.
   for (const { dependencies } of found) for (const needed of dependencies) found.add(needed);
   const fileDescriptorProto = [...found].map(({ proto }) =>
     Buffer.from(toBinary(FileDescriptorProtoSchema, proto)),
@@ -87,7 +86,7 @@ function failure(errorCode: status, errorMessage: string): Answer {
   return { $case: "errorResponse", value: { errorCode, errorMessage } };
 }
 
-/** The file of everything that has a full name. */
+/** Maps each fully qualified name to its file. */
 function indexSymbols(all: Iterable<DescFile>): ReadonlyMap<string, DescFile> {
   const index = new Map<string, DescFile>();
   for (const file of all) {

@@ -1,4 +1,4 @@
-// Server reflection, v1 and v1alpha: lets grpcurl and its like call a node without its .proto files.
+// Server reflection, v1 and v1alpha. It lets tools such as grpcurl call a node without its .proto files.
 import { ServerReflectionService as AlphaService } from "../../../gen/grpc/reflection/v1alpha/reflection.js";
 import {
   type ServerReflectionRequest,
@@ -11,7 +11,7 @@ import { MAX_REFLECTION_REQUEST_BYTES } from "../../../rpc/transport/fixed-limit
 import { answeringHandler } from "./stream-call.js";
 import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 
-/** Both versions: on the wire they differ in their names alone. */
+/** Serves both versions, which differ only in name on the wire. */
 export function createReflectionServices(log: EdgeLog): readonly ServedService[] {
   const implementation = { serverReflectionInfo: answeringHandler(answer, log) };
   return [ServerReflectionService, AlphaService].map((service) => ({
@@ -21,7 +21,7 @@ export function createReflectionServices(log: EdgeLog): readonly ServedService[]
 }
 
 async function answer(request: ServerReflectionRequest): Promise<ServerReflectionResponse> {
-  // Loaded by the first question: most nodes are never asked, and the descriptors take megabytes.
+  // Loaded lazily, because most nodes never need the descriptors and they take megabytes.
   const { reflectionResponse } = await import("./reflection-responses.js");
   return reflectionResponse(request);
 }

@@ -1,4 +1,4 @@
-// A node's gRPC server: binds, bounds and stops; what it serves is given to it.
+// Binds, limits and shuts down a node's gRPC server. The caller supplies the services.
 import type { Http2Server } from "node:http2";
 import {
   Server,
@@ -29,15 +29,15 @@ export interface GrpcServerOptions {
   /** 0: any free port. */
   readonly port: number;
   readonly services: readonly ServedService[];
-  /** Adds what comes with a definition of its own, such as health and reflection. */
+  /** Adds services that register themselves, such as health. */
   readonly extend?: readonly ((server: Server) => void)[];
   /** Default: no TLS. */
   readonly certificates?: CertificateWatch | undefined;
-  /** Asks who calls, and lets through what he may. Default: everybody may do everything. */
+  /** Authenticates and authorizes calls. Default: all calls are allowed. */
   readonly gate?: CallGateOptions | undefined;
   /** Default 64 MiB. */
   readonly maxMessageBytes?: number;
-  /** Told how each call ended. Default: nobody wants to know. */
+  /** Called with the status of each finished call. */
   readonly onCall?: CallListener | undefined;
 }
 
@@ -47,8 +47,8 @@ export interface GrpcServer {
   /** host:port, as other nodes call it. */
   readonly address: string;
   /**
-   * Takes no new calls, waits up to `graceMs` (default 5 s) for those under way, then ends them.
-   * A second call resolves with the first.
+   * Stops accepting calls, waits up to `graceMs` (default 5 s) for those in flight, then terminates them.
+   * Repeated calls return the same promise.
    */
   close(graceMs?: number): Promise<void>;
 }
@@ -60,7 +60,7 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
     ...serverOptions(options.maxMessageBytes ?? MAX_MESSAGE_BYTES),
     interceptors: [
       ...(onCall === undefined ? [] : [countingCalls(onCall)]),
-      // Behind the count, which is told of what is refused here.
+      // After the counter, so that rejected calls are counted.
       ...(gate === undefined ? [] : [gateOfCalls(gate)]),
     ],
   });
@@ -88,10 +88,10 @@ function serverOptions(maxMessageBytes: number): ServerOptions {
   return {
     "grpc.max_receive_message_length": maxMessageBytes,
     "grpc.max_send_message_length": maxMessageBytes,
-    // Frees what a peer left behind that vanished without closing its connection.
+    // Frees the resources of a peer that vanished without closing its connection.
     "grpc.keepalive_time_ms": 10_000,
     "grpc.keepalive_timeout_ms": PING_TIMEOUT_MS,
-    // A channel of one node to another carries long streams and calls side by side.
+    // A channel between nodes carries long-lived streams alongside calls.
     "grpc.max_concurrent_streams": 10_000,
   };
 }
@@ -128,7 +128,7 @@ function bind(
         return;
       }
       server.forceShutdown();
-      // gRPC keeps nothing of the system's error but its text.
+      // gRPC keeps only the text of the system error.
       const taken = error.message.includes("EADDRINUSE");
       reject(taken ? new PortTaken(host, port, error) : new BindFailed(host, port, error));
     });
@@ -148,8 +148,8 @@ function shutDown(server: Server, graceMs: number): Promise<void> {
   });
 }
 
-// Counts the gRPC calls of a server by how they ended, whoever ends them. Only methods that are served are
-// seen here, which bounds their number.
+// Counts a server's gRPC calls by status. Only served methods reach the interceptor, which bounds the number of
+// paths.
 
 /**
  * @param path /package.Service/Method
@@ -157,7 +157,7 @@ function shutDown(server: Server, graceMs: number): Promise<void> {
  */
 export type CallListener = (path: string, code: string) => void;
 
-/** Tells `ended` of each call once: as it was answered, or CANCELLED where its caller was gone before. */
+/** Calls `ended` once per call with its status, or with CANCELLED if the caller left first. */
 function countingCalls(ended: CallListener): ServerInterceptor {
   return ({ path }, call) => {
     const carriedPath = CARRIED_PATHS.get(path);
@@ -167,7 +167,7 @@ function countingCalls(ended: CallListener): ServerInterceptor {
       isOver = true;
     };
     return new ServerInterceptingCall(call, {
-      // Comes after every end of a call, too.
+      // Fires whenever a call ends, not only on cancellation.
       start: (next) => next({ onCancel: () => over(status.CANCELLED) }),
       sendMessage: (message: unknown, next) => {
         if (carriedPath !== undefined) {

@@ -1,5 +1,5 @@
-// Turns an async iterable into a server stream: the caller's hanging up ends the source, whoever does
-// not read holds it up, and what is thrown becomes a status.
+// Serves an async iterable as a server stream. Cancellation stops the source, a slow reader applies
+// backpressure, and a thrown error becomes a status.
 import {
   type handleBidiStreamingCall,
   type handleServerStreamingCall,
@@ -23,11 +23,11 @@ export function streamHandler<Request, Response>(
     const stream = async (): Promise<void> => {
       for await (const message of source(call.request, signal, call.metadata)) {
         if (signal.aborted) return;
-        // Whoever does not read holds up its own watch, which takes no more from its source.
+        // Backpressure: take nothing more from the source until the client has read this.
         await sent(call, message, signal);
       }
     };
-    // So that a client knows at once that it is served.
+    // Tell the client immediately that the stream is established.
     call.sendMetadata(new Metadata());
     stream().then(
       () => {
@@ -40,7 +40,7 @@ export function streamHandler<Request, Response>(
   };
 }
 
-/** Answers the messages of a stream one after the other; errors are mapped by `statusFrom`. */
+/** Responds to the messages of a stream one at a time. Errors are mapped by `statusFrom`. */
 export function answeringHandler<Request, Response>(
   answer: (request: Request) => Promise<Response>,
   log: EdgeLog,
@@ -48,7 +48,7 @@ export function answeringHandler<Request, Response>(
   return (call) => {
     const { signal } = contextOf(call);
     const takeUp = async (request: Request): Promise<void> => {
-      // Whoever does not read is asked for no further message.
+      // Backpressure: read the next request only after the response is sent.
       await sent(call, await answer(request), signal);
       call.resume();
     };
@@ -64,13 +64,13 @@ export function answeringHandler<Request, Response>(
   };
 }
 
-/** Resolves once the connection has taken the message: no second one waits for it in memory. */
+/** Resolves once the connection has accepted the message, so that at most one is buffered. */
 function sent<Request, Response>(
   call: ServerWritableStream<Request, Response> | ServerDuplexStream<Request, Response>,
   message: Response,
   signal: AbortSignal,
 ): Promise<void> {
-  // An answer may have taken longer than its caller stayed: of that no callback would tell.
+  // The caller may have left while the response was prepared. The write callback would then never fire.
   if (signal.aborted) return Promise.reject(signal.reason as Error);
   return new Promise((resolve, reject) => {
     const end = (settle: () => void): void => {

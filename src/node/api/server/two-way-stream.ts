@@ -1,11 +1,11 @@
-// A node's end of a stream on which both sides speak: it is over once, whoever ends it and however.
+// The server side of a bidirectional stream. It ends exactly once, whichever side ends it and however.
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 
 export interface StreamListener<Request> {
-  /** What it throws ends the stream with its status. */
+  /** A thrown error ends the stream with its status. */
   received(request: Request): void;
-  /** All that was sent is written, and nothing waits in this process. */
+  /** Called when everything sent has been written and nothing is buffered in this process. */
   written?(): void;
   /** Called once; nothing can be sent any more. */
   ended(): void;
@@ -16,7 +16,7 @@ export class TwoWayStream<Request, Response> {
   readonly #log: EdgeLog;
   #listener: StreamListener<Request> | undefined;
   #isOver = false;
-  /** One for all messages: a leader sends thousands a second. */
+  /** One shared callback, because a leader sends thousands of messages per second. */
   readonly #onWritten = (error: unknown): void => {
     if (!this.#isOver && !this.isSending && !error) this.#listener?.written?.();
   };
@@ -26,7 +26,7 @@ export class TwoWayStream<Request, Response> {
     this.#log = log;
   }
 
-  /** @param whose for the log, such as "a worker's" */
+  /** @param whose names the peer in log messages, such as "a worker's" */
   listen(whose: string, listener: StreamListener<Request>): void {
     this.#listener = listener;
     this.#call.on("data", (request: Request) => {
@@ -49,14 +49,14 @@ export class TwoWayStream<Request, Response> {
     return this.#isOver;
   }
 
-  /** The other side does not read as fast as it is written to. */
+  /** Whether the peer is reading more slowly than this side writes. */
   get isFull(): boolean {
     return this.#call.writableNeedDrain;
   }
 
   /**
-   * What was sent is not written yet: `written` of the listener follows. gRPC writes a message or two in each turn of
-   * the event loop, so whatever is sent now waits for so many turns as there are messages before it.
+   * Whether writes are pending. The listener's `written` follows. gRPC writes only one or two messages per
+   * event loop turn, so a new message waits about one turn for each message ahead of it.
    */
   get isSending(): boolean {
     return this.#call.writableLength > 0;
@@ -75,12 +75,12 @@ export class TwoWayStream<Request, Response> {
     this.#call.resume();
   }
 
-  /** Ends it with status OK, unless it is over. */
+  /** Ends the stream with status OK, unless it has already ended. */
   finish(): void {
     if (this.#end()) this.#call.end();
   }
 
-  /** Ends it with the status of an error; nothing where it is over. */
+  /** Ends the stream with an error's status, unless it has already ended. */
   refuse(error: unknown): void {
     if (this.#end()) this.#call.emit("error", statusFrom(error, this.#log, this.#call.getPath()));
   }

@@ -1,18 +1,18 @@
-// Turns an async function into a unary gRPC handler: the caller's deadline and its hanging up become
-// an AbortSignal, what is thrown becomes a status, and a call is answered at most once.
+// Serves an async function as a unary gRPC handler. The deadline and cancellation become an AbortSignal, a
+// thrown error becomes a status, and each call gets at most one response.
 import type { handleUnaryCall, Metadata, ServerUnaryCall } from "@grpc/grpc-js";
 
 import { DEFAULT_CALL_TIMEOUT_MS } from "../../../rpc/transport/fixed-limits.js";
 import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 
-/** One for all calls: a reason of its own would have its stack traced at the end of each. */
+/** Shared, because creating an abort reason per call would capture a stack trace each time. */
 const CALL_ENDED = new DOMException("the call has ended", "AbortError");
 
 /** What a service method may know of its call besides the request. */
 export interface CallContext {
-  /** Aborted where the caller hung up or its deadline passed. */
+  /** Aborted when the caller cancels or the deadline passes. */
   readonly signal: AbortSignal;
-  /** Epoch milliseconds; Infinity where the caller set none. */
+  /** Milliseconds since the epoch, or Infinity if the caller set no deadline. */
   readonly deadlineMs: number;
   readonly metadata: Metadata;
   /** The caller's address and port. Absent for calls that the node makes itself. */
@@ -24,7 +24,7 @@ export function timeLeftMs({ deadlineMs }: Pick<CallContext, "deadlineMs">): num
   return Number.isFinite(deadlineMs) ? deadlineMs - Date.now() : DEFAULT_CALL_TIMEOUT_MS;
 }
 
-/** What every kind of server call has. */
+/** The members common to all kinds of server call. */
 export type AnyServerCall = Pick<
   ServerUnaryCall<unknown, unknown>,
   "cancelled" | "metadata" | "getDeadline" | "getPath" | "getPeer"
@@ -42,15 +42,14 @@ export function unaryHandler<Request, Response>(
 ): handleUnaryCall<Request, Response> {
   return (call, callback) => {
     const context = contextOf(call);
-    // What a method throws before its first promise is a refusal, too.
+    // Turns a synchronous throw into a rejection.
     const answer = async (): Promise<Response> => method(call.request, context);
     answer().then(
       (response) => {
         if (!call.cancelled) callback(null, response);
       },
       (error: unknown) => {
-        // The caller is gone and hears no answer, and an operation that ended because its signal
-        // was aborted is no failure of the node.
+        // The caller is gone and gets no response. An aborted operation is not a failure of the node.
         if (call.cancelled)
           log.debug({ err: error, method: call.getPath() }, "a call was abandoned");
         else callback(statusFrom(error, log, call.getPath()));
@@ -59,7 +58,7 @@ export function unaryHandler<Request, Response>(
   };
 }
 
-/** The signal and the bounds of a call; `call` is any call of a server. */
+/** The abort signal, deadline and metadata of any server call. */
 export function contextOf(call: AnyServerCall): CallContext {
   const controller = new AbortController();
   // Fires for a deadline as well, and after every end of the call.

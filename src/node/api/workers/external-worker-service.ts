@@ -1,5 +1,5 @@
-// mesh.v1.ExternalWorkerService: each external worker's stream as one connection, for whoever relays
-// between it and the leader.
+// Implements mesh.v1.ExternalWorkerService. Each worker's stream becomes a connection, which a relay links to
+// the leader.
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
 import {
@@ -38,30 +38,30 @@ import { TwoWayStream } from "../server/two-way-stream.js";
 
 /** The node's end of a worker's stream. */
 export interface WorkerConnection {
-  /** What was sent last is not written yet: all but a welcome is to wait until `written` of the relay. */
+  /** Whether writes are pending. Every message except a welcome must wait for the relay's `written`. */
   readonly isSending: boolean;
-  /** Whether its caller may serve the queue: of tasks in others it is told nothing. */
+  /** Whether the worker may serve the queue. It learns nothing about tasks in other queues. */
   reaches(queue: string): boolean;
   send(message: ToWorker): void;
-  /** Reads nothing more of the worker until `resume`. */
+  /** Stops reading from the worker until `resume`. */
   pause(): void;
   resume(): void;
-  /** Ends the stream with the status of `reason`; `ended` of the relay follows. */
+  /** Ends the stream with the status of `reason`. The relay's `ended` follows. */
   close(reason: QueueError): void;
 }
 
-/** What stands between one stream of a worker and the leader. */
+/** Relays between one worker stream and the leader. */
 export interface WorkerRelay {
-  /** Whatever the worker says after its first hello. */
+  /** Receives each message after the first hello. */
   received(message: FromWorker): void;
-  /** The worker has been sent everything, and takes more. */
+  /** Called when all pending messages have been written. */
   written(): void;
   /** Called once; nothing can be sent any more. */
   ended(): void;
 }
 
 export interface ExternalWorkerBackend {
-  /** @throws QueueError to refuse the worker */
+  /** @throws QueueError to reject the worker */
   connected(hello: ExternalWorkerHello, connection: WorkerConnection): WorkerRelay;
 }
 
@@ -127,7 +127,7 @@ class WorkStream implements WorkerConnection {
   }
 
   #receive({ kind }: WorkRequest): void {
-    // A kind of a later version: nothing that this one could do with it.
+    // Ignore message kinds from a later version.
     if (kind === undefined) return;
     if (kind.$case === "hello") {
       checkWorkerHello(kind.value);
@@ -147,7 +147,7 @@ class WorkStream implements WorkerConnection {
     else this.#relay = relay;
   }
 
-  /** Those that it asks for; a worker that asks for all is given what it reaches. */
+  /** The requested queues. A worker that requests all of them gets those in its scope. */
   #queuesFor(asked: string[]): string[] {
     const reached = this.#reach;
     if (reached === "all") return asked;
@@ -158,7 +158,7 @@ class WorkStream implements WorkerConnection {
   }
 }
 
-// What an external worker may say of itself: it comes from a program of somebody else's.
+// Validates an external worker's hello, which is untrusted input.
 
 const MAX_TEXT_LENGTH = 256;
 

@@ -86,7 +86,8 @@ export class PresenceService {
     };
     const silence = setTimeout(dismiss, maxSilenceMs);
     this.#dismissals.add(dismiss);
-    // A half-close counts as a close, so it must not get the default status OK, which says that it does not.
+    // A half-close counts as a close, so it must not get the default status OK, which would signal the
+    // opposite.
     call.on("end", () => {
       stream.refuse(
         new QueueError("invalid_field", "keep the presence stream open while the worker runs"),

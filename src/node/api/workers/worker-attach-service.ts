@@ -1,4 +1,4 @@
-// mesh.v1.WorkerService: each node's stream to the leader as a session for whoever keeps the workers.
+// Implements mesh.v1.WorkerService. Each node's stream to the leader becomes a worker session.
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 
 import {
@@ -26,11 +26,11 @@ import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 /** One attached worker, from its first hello to the end of its stream. */
 export interface WorkerSession {
   readonly nodeId: string;
-  /** The first one; later ones come by `WorkerSessions.hello`. */
+  /** The first hello. Later ones arrive through `WorkerSessions.hello`. */
   readonly hello: WorkerHello;
   /**
-   * Answers the keepalive of `sequence`. Dropped where the worker does not read: an answer that
-   * waits is worth less than the one to its next keepalive.
+   * Responds to the keepalive with this `sequence`. Dropped if the worker is not reading, because the response
+   * to its next keepalive is more useful than a delayed one.
    */
   sendLease(sequence: number, lease: Omit<LeaseGrant, "sequence">): void;
   /** Ends the stream with FAILED_PRECONDITION and `reason`; `detached` follows. */
@@ -38,18 +38,18 @@ export interface WorkerSession {
 }
 
 /**
- * What the leader does with its workers. `attached` comes first, `detached` last, each once; a node
- * that connects again before its old stream is seen to end has two sessions for a while.
+ * The leader's callbacks for worker sessions. `attached` is called first and `detached` last, once each. A node
+ * that reconnects before its old stream is seen to end briefly has two sessions.
  */
 export interface WorkerSessions {
-  /** May throw QueueError to refuse the worker: `detached` does not follow then. */
+  /** May throw QueueError to reject the worker, in which case `detached` is not called. */
   attached(session: WorkerSession): void;
   /** The worker's description changed. */
   hello(session: WorkerSession, hello: WorkerHello): void;
   keepalive(session: WorkerSession, keepalive: WorkerKeepalive): void;
   reports(session: WorkerSession, reports: readonly TaskReport[]): void;
   progress(session: WorkerSession, progress: readonly TaskProgress[]): void;
-  /** What its handlers have written down. */
+  /** Log lines from the worker's handlers. */
   lines(session: WorkerSession, logs: readonly TaskLog[]): void;
   detached(session: WorkerSession): void;
 }
@@ -62,7 +62,7 @@ export interface WorkerAttachOptions {
   readonly maxMessageBytes?: number;
 }
 
-/** Serves Attach while this node leads; when it stops leading every stream is ended. */
+/** Serves Attach while this node leads, and ends every stream when it steps down. */
 export function createWorkerAttachService(options: WorkerAttachOptions): ServedService {
   const implementation: WorkerServiceServer = {
     attach: (call) => {
@@ -134,7 +134,7 @@ class AttachedStream {
   #receive({ kind }: AttachRequest): void {
     const { sessions } = this.#options;
     const session = this.#session;
-    // A kind of a later version: nothing that this one could do with it.
+    // Ignore message kinds from a later version.
     if (kind === undefined) return;
     if (session === undefined) {
       if (kind.$case !== "hello" || kind.value.nodeId === "") {
@@ -143,11 +143,11 @@ class AttachedStream {
         });
       }
       const { nodeId, attachedBy } = kind.value;
-      // An external worker is spoken for by the node that relays it.
+      // An external worker is represented by the node that relays it.
       requireCertifiedName(this.#call.metadata, isExternalWorker(nodeId) ? attachedBy : nodeId);
       const opened = this.#open(kind.value);
       sessions.attached(opened);
-      // From here on `detached` is owed; the receiver may have closed the session meanwhile.
+      // `detached` must now be called. The receiver may already have closed the session.
       if (this.#stream.isOver) sessions.detached(opened);
       else this.#session = opened;
       return;

@@ -1,10 +1,11 @@
-// Who may go on in the place of an external worker. Its id is its name and its session, which everybody sees who
-// sees its tasks: a caller who reaches fewer queues could otherwise take its stream, and with it what it runs.
+// Decides who may take over an external worker's session. Its ID, made of its name and session, is visible to
+// anyone who can see its tasks. Without this check, a caller with fewer queues could take over its stream and
+// its running tasks.
 import { QueueError } from "../../../contract/errors.js";
 
 /**
- * A later stream serves what the one before does, at least.
- * @param before queues of that one; empty: all
+ * A new stream must serve at least the queues of the previous one.
+ * @param before the previous stream's queues; empty means all
  * @throws QueueError "forbidden"
  */
 export function requireSuccessor(
