@@ -1,4 +1,4 @@
-// What nodes and workers agree on: stream messages, limits, assignments and hand-back reasons.
+// The protocol between nodes and workers: stream messages, limits, assignments and hand-back reasons.
 import type { Assignment, Finish, Release } from "../gen/mesh/v1/command.js";
 import type { WorkRequest, WorkResponse } from "../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../gen/mesh/v1/task.js";
@@ -6,16 +6,16 @@ import type { TaskDefinition } from "../gen/mesh/v1/task.js";
 export type ToWorker = NonNullable<WorkResponse["kind"]>;
 export type FromWorker = NonNullable<WorkRequest["kind"]>;
 
-/** Tasks that an external worker may run at a time. */
+/** Maximum concurrent tasks of an external worker. */
 export const MAX_WORKER_SLOTS = 1_024;
-/** Types that it may handle. */
+/** Maximum task types that a worker can handle. */
 export const MAX_WORKER_TYPES = 1_000;
-/** Attempts that it may say it holds: those that run, and those whose report is on its way. */
+/** Maximum attempts that a worker can claim to hold, either running or with a report in flight. */
 export const MAX_HELD_ATTEMPTS = 4 * MAX_WORKER_SLOTS;
-/** Queues that it may name. */
+/** Maximum queues that a worker can list. */
 export const MAX_WORKER_QUEUES = 100;
 
-/** The handler name of a worker that takes the types it has no other handler for. */
+/** The name of the fallback handler, which runs types that have no handler of their own. */
 export const FALLBACK_TYPE = "*";
 /** The size limit of a progress value, as JSON text. */
 export const MAX_PROGRESS_BYTES = 8_192;
@@ -30,7 +30,9 @@ export interface RunningTask {
   readonly leaseMs?: number | undefined;
 }
 
-/** What applying one entry changed, in order: for waiters, executors, the leader and events. */
+/**
+ * A change caused by applying an entry. Waiters, executors, the leader and event streams receive them in order.
+ */
 export type QueueChange =
   | { readonly kind: "submitted"; readonly task: TaskDefinition; readonly scheduled: boolean }
   | { readonly kind: "assigned"; readonly running: RunningTask }
@@ -42,20 +44,20 @@ export type QueueChange =
       readonly running: RunningTask | undefined;
     }
   | {
-      /** Its deadline has passed: it is dead. */
+      /** The task missed its deadline and is dead. */
       readonly kind: "overdue";
       readonly taskId: string;
       readonly running: RunningTask | undefined;
     }
   | { readonly kind: "retried"; readonly taskId: string }
-  /** Tasks that waited for others are ready or cancelled; Redis knows which. */
+  /** Tasks with dependencies became ready or were cancelled. Only Redis knows which. */
   | { readonly kind: "settled" };
 
-/** A worker that was started again disclaims what ran in it before with this reason. */
+/** The reason with which a restarted worker disclaims its previous attempts. */
 export const RESTARTED = "restarted";
-/** A worker whose event loop stood still for longer than its lease hands back what it ran with this. */
+/** The hand-back reason of a worker whose event loop stalled for longer than its lease. */
 export const STALLED = "the node stood still for longer than its lease";
-/** Why a worker hands back what it may own no more. */
+/** Hand-back reasons for tasks that a worker may no longer own. */
 export const LEASE_LOST = "the lease was lost";
 export const LEASE_HAD_RUN_OUT = "the lease had run out";
 export const DISCONNECTED = "all connections to the mesh were closed";

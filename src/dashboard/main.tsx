@@ -1,4 +1,4 @@
-// Starts the page: the store listens, the shell draws.
+// The dashboard's entry point. It starts the store and renders the shell.
 import { render } from "preact";
 import { Login } from "./shell/login.js";
 import { Shell } from "./shell/shell.js";

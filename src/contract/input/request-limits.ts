@@ -1,9 +1,9 @@
-// What a client may ask for at most: checked by the gateway, which names every field at fault at once,
-// and by the node, which gRPC clients call without a gateway.
+// Request limits. The gateway checks them and reports every invalid field together. The node checks them too,
+// because gRPC clients bypass the gateway.
 
 const DAY_MS = 86_400_000;
 
-/** Bounds of a submission, and of what a schedule submits. */
+/** Limits of a submission, and of a schedule's task. */
 export const SUBMISSION_LIMITS = {
   /** Characters of a type or a label. */
   typeLength: 128,
@@ -12,13 +12,13 @@ export const SUBMISSION_LIMITS = {
   keyLength: 256,
   priority: 9,
   attempts: 1_000,
-  /** Of one attempt, and of the waits between attempts. */
+  /** Maximum duration of an attempt, and of the delay between attempts. */
   attemptMs: DAY_MS,
-  /** How far ahead a task may be put off, and its deadline lie: ten years, leap days and all. */
+  /** Maximum delay or deadline: ten years, including leap days. */
   aheadMs: 3_660 * DAY_MS,
-  /** Tasks that one task waits for. */
+  /** Dependencies per task. */
   dependencies: 10_000,
-  /** Texts that are kept with a task, and characters of each. */
+  /** Metadata entries per task, and characters per value. */
   metadata: 16,
   metadataLength: 256,
 } as const;
@@ -51,16 +51,16 @@ export const STEP_LIMITS = {
   stepsPerCall: 1_000,
 } as const;
 
-/** What the words for a priority mean. */
+/** The values of the named priorities. */
 export const PRIORITY_BY_WORD = { high: 8, normal: 5, low: 2 } as const;
 
-/** Bounds of what is asked of a listing of tasks. */
+/** Limits of a task search. */
 export const SEARCH_LIMITS = {
-  /** Characters of a text that is looked for: as many as a key may have. */
+  /** Characters of a search text. Matches the maximum key length. */
   textLength: 256,
-  /** Statuses, types, queues or nodes that are asked for together. */
+  /** Statuses, types, queues or nodes in one filter. */
   values: 20,
-  /** Tasks that are asked for by id, and that one call changes. */
+  /** Task IDs per call, and tasks changed per call. */
   ids: 1_000,
 } as const;
 
@@ -79,7 +79,7 @@ export const SCHEDULE_LIMITS = {
   syncBytes: 1_048_576,
 } as const;
 
-/** Bounds of what is set for a queue. */
+/** Limits of a queue's settings. */
 export const QUEUE_LIMITS = {
   concurrency: 1_000_000,
   rateCount: 1_000_000,

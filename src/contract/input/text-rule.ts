@@ -1,39 +1,41 @@
-// What text from outside must be, for the node, the gateway and the command line alike. Text that is
-// not well formed would be kept as another one: every half character becomes the same U+FFFD in UTF-8,
-// so that two keys became one.
+// Rules for external text, shared by nodes, gateways and the CLI. Text must be well-formed Unicode: UTF-8
+// encoding turns every unpaired surrogate into U+FFFD, which could make two different keys equal.
 import { isUtf8 } from "node:buffer";
 
-/** What stands in the place of bytes that are no UTF-8, where a runtime decodes before it can be asked. */
+/** The runtime substitutes this for invalid UTF-8 when it decodes input before we can validate it. */
 const REPLACEMENT = "\uFFFD";
 const CONTROL_CHARACTER = /\p{Cc}/u;
 
-/** To stand behind the name of a field. */
+/** Follows a field name in an error message. */
 export const WELL_FORMED_RULE = "contains an unpaired surrogate: send well-formed Unicode";
 
-/** To stand behind the name of a field. */
+/** Follows a field name in an error message. */
 export const PLAIN_RULE = "must have no control characters, such as NUL, tab or a line break";
 
-/** True for a name or a key: well-formed text that neither a terminal nor a log takes for a command. */
+/**
+ * Whether the text is valid as a name or key: well formed, with no control characters that could affect a
+ * terminal or log.
+ */
 export function isPlain(text: string): boolean {
   return text.isWellFormed() && !CONTROL_CHARACTER.test(text);
 }
 
-/** True where a runtime may have put U+FFFD for bytes that are no UTF-8; it is refused itself, too. */
+/** Whether the runtime may have replaced invalid UTF-8 with U+FFFD. A genuine U+FFFD also matches. */
 export function mayBeGarbled(text: string): boolean {
   return text.includes(REPLACEMENT);
 }
 
 /**
- * The text of an HTTP header, which the runtime hands over as one character for each byte.
+ * Decodes an HTTP header, which Node.js provides as one character per byte.
  *
- * @returns undefined where the bytes are no UTF-8
+ * @returns undefined if the bytes are not valid UTF-8
  */
 export function headerText(header: string): string | undefined {
   const bytes = Buffer.from(header, "latin1");
   return isUtf8(bytes) ? bytes.toString("utf8") : undefined;
 }
 
-/** Path of the first string in a JSON value, or the first key, that is not well formed; undefined: none. */
+/** Returns the path of the first ill-formed string or key in a JSON value, or undefined if there is none. */
 export function illFormedIn(value: unknown): readonly string[] | undefined {
   if (typeof value === "string") return value.isWellFormed() ? undefined : [];
   if (typeof value !== "object" || value === null) return undefined;

@@ -14,7 +14,7 @@ export const VARIABLE_LIMITS = {
 } as const;
 
 const { keyLength, valueBytes, noticeBytes, items, writeBytes } = VARIABLE_LIMITS;
-/** Stored text that starts with one is taken for encrypted. */
+/** Stored text that starts with a control character is treated as encrypted. */
 const STARTS_WITH_CONTROL = /^\p{Cc}/u;
 
 /** @throws QueueError "invalid_field" */

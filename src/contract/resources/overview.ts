@@ -19,13 +19,13 @@ export type NodeState =
   | "active"
   | "draining"
   | "drained"
-  /** The leader does not hear it. */
+  /** The leader has lost contact with it. */
   | "lost"
-  /** This gateway does not hear it. */
+  /** This gateway has lost contact with it. */
   | "silent"
-  /** Its process was stopped on purpose and goes on when told. */
+  /** Its process was suspended by fault injection. */
   | "frozen"
-  /** It has no process. */
+  /** Its process is not running. */
   | "stopped";
 
 export interface FrameNode {
@@ -33,7 +33,7 @@ export interface FrameNode {
   readonly address: string;
   readonly role: FrameRole;
   readonly state: NodeState;
-  /** How long this gateway has not heard it; null while it does. */
+  /** Time since this gateway lost contact with it. Null while in contact. */
   readonly silentForMs: number | null;
   readonly term: number;
   readonly votedFor: string | null;
@@ -108,13 +108,13 @@ export interface Frame {
     readonly error: string | null;
   };
   readonly rates: Rates;
-  /** Tasks by state; null before Redis has told. */
+  /** Task counts by state. Null until they have been read from Redis. */
   readonly counts: QueueJson["counts"];
   readonly chaos: { readonly enabled: boolean; readonly processes: boolean };
   readonly readOnly: boolean;
 }
 
-/** A frame, before it has its place. */
+/** A frame before it is assigned an ID. */
 export type FrameContent = Omit<Frame, "id">;
 
 export interface Rates {
@@ -144,16 +144,16 @@ export type EventKind =
   | "snapshot"
   | "health";
 
-/** What is said of a happening. */
+/** The description of an event. */
 export interface Telling {
   readonly kind: EventKind;
   /** One plain sentence. */
   readonly text: string;
-  /** Page of docs/concepts that explains it. */
+  /** The page in docs/concepts that explains it. */
   readonly concept: string | null;
-  /** Of Ongaro's dissertation. */
+  /** The relevant section of Ongaro's dissertation. */
   readonly section: string | null;
-  /** What the sentence is made of, for who draws it. */
+  /** The structured data behind the text, for rendering. */
   readonly facts: Readonly<Record<string, unknown>>;
 }
 
@@ -165,5 +165,5 @@ export interface Happening extends Telling {
   readonly term: number | null;
 }
 
-/** A happening, before it has its place. */
+/** An event before it is assigned an ID. */
 export type EventContent = Omit<Happening, "id">;

@@ -91,7 +91,7 @@ export function wireLimits({
     };
   }
   if (retention !== undefined) {
-    // Without a weight, a request that removes a limit would read as one that sets only the retention.
+    // Without a weight, a request that removes a limit would look like one that sets only the retention.
     if ([concurrency, rate, weight].some((limit) => limit !== undefined)) limits.weight ||= 1;
     limits.retention = {
       completedMs: retention?.completedMs ?? undefined,
@@ -108,7 +108,7 @@ export function hasRetention(rule: QueueRetention | undefined): boolean {
   return rule !== undefined && Object.values(rule).some((value) => value !== undefined);
 }
 
-/** Such a change keeps the other limits of a queue. */
+/** A retention-only change keeps the queue's other limits. */
 export function isRetentionOnly({
   concurrency,
   rate,

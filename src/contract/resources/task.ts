@@ -44,7 +44,7 @@ import {
 } from "./fields.js";
 import { payloadText } from "../../wire/payload.js";
 
-/** The words for the states of a task that can be asked for. */
+/** The task statuses that a filter accepts, by name. */
 export const statusByName = {
   scheduled: TaskStatus.SCHEDULED,
   pending: TaskStatus.PENDING,
@@ -55,12 +55,12 @@ export const statusByName = {
   cancelled: TaskStatus.CANCELLED,
 } as const;
 
-/** "unknown" is one that a later version of the nodes has. */
+/** "unknown" is a status from a newer node version. */
 export type TaskStatusWord = keyof typeof statusByName | "unknown";
 
 export type AttemptOutcomeWord = (typeof outcomeName)[AttemptOutcome];
 
-/** The word for a status, as clients see it. */
+/** The public name of each status. */
 export const statusName: Readonly<Record<TaskStatus, TaskStatusWord>> = {
   [TaskStatus.UNSPECIFIED]: "pending",
   [TaskStatus.SCHEDULED]: "scheduled",
@@ -75,12 +75,12 @@ export const statusName: Readonly<Record<TaskStatus, TaskStatusWord>> = {
 
 const ENDS: readonly TaskStatus[] = [TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED];
 
-/** Whether a task with this status will not change unless somebody runs it again. */
+/** Whether the status is terminal. Only a retry changes it. */
 export function isEnd(status: TaskStatus): boolean {
   return ENDS.includes(status);
 }
 
-/** The word for how an attempt ended, as clients see it. */
+/** The public name of each attempt outcome. */
 export const outcomeName = {
   [AttemptOutcome.UNSPECIFIED]: "unknown",
   [AttemptOutcome.COMPLETED]: "completed",
@@ -354,7 +354,7 @@ function dependencyPolicy({ after, onDependencyFailure }: Task): "cancel" | "run
   return onDependencyFailure === OnDependencyFailure.RUN ? "run" : "cancel";
 }
 
-/** Why a dead task is dead, from its last error and its attempts. */
+/** Derives why a task is dead from its last error and its attempts. */
 export function deathReason({
   error,
   attempts,

@@ -1,5 +1,5 @@
-// What an application declares once of its task types, for those who submit them and for those who run
-// them: the data that a handler takes, and the result that it gives.
+// Declares an application's task types once for both clients and workers: the data that each handler receives
+// and the result that it returns.
 import type { InputOf, OutputOf, StandardSchema } from "./standard-schema.js";
 import type { TaskOptions } from "../resources/submission.js";
 import { warnOfUnknownOptions } from "./warnings.js";

@@ -1,4 +1,4 @@
-// What `taskmesh/client` and `taskmesh/worker` export of this room.
+// The exports of this module for `taskmesh/client` and `taskmesh/worker`.
 export {
   type DataOf,
   defineTasks,

@@ -1,5 +1,5 @@
-// The interface by which a schema of any library can be used, written out: https://standardschema.dev,
-// version 1. Zod, Valibot and ArkType have it; none of them is needed here.
+// A copy of the Standard Schema interface, version 1 (https://standardschema.dev). Zod, Valibot and ArkType
+// implement it, and none of them is a dependency here.
 
 /** A schema that parses `Input` into `Output`. */
 export interface StandardSchema<Input = unknown, Output = Input> {
@@ -33,20 +33,19 @@ export type OutputOf<Schema extends StandardSchema> = NonNullable<
   Schema["~standard"]["types"]
 >["output"];
 
-// Holds a value to the schema that stands behind its task type, as whoever sends it does and whoever
-// receives it.
+// Validates a value against its task type's schema. Both the sender and the receiver do this.
 
 export type CheckedValue<Output> =
   | { readonly kind: "value"; readonly value: Output }
   | {
       readonly kind: "fault";
-      /** Such as `to.0.address`; empty: the value as a whole. */
+      /** Such as `to.0.address`. Empty for the whole value. */
       readonly path: string;
-      /** What the schema says of it, and how much more it says. */
+      /** The schema's first issue, and the number of further issues. */
       readonly message: string;
     };
 
-/** What the schema makes of a value that came as JSON. */
+/** Validates a parsed JSON value and returns the schema's output. */
 export async function checkValue<Output>(
   schema: StandardSchema<unknown, Output>,
   value: unknown,

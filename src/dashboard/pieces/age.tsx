@@ -1,5 +1,4 @@
-// How long ago something was, in the largest unit that tells it; the exact time is shown on hover, and is what
-// is copied.
+// Shows an age in the largest fitting unit. Hovering shows the exact time, and copying copies it.
 const UNITS = [
   { unit: "d", ms: 86_400_000 },
   { unit: "h", ms: 3_600_000 },
@@ -7,19 +6,19 @@ const UNITS = [
   { unit: "s", ms: 1_000 },
 ] as const;
 
-/** "3 s", "4 min", "2 h": rounded down; "0 s" for less than a second. */
+/** Formats a duration, rounded down: "3 s", "4 min", "2 h". Less than a second is "0 s". */
 export function formatDuration(ms: number): string {
   const fitting = UNITS.find((one) => ms >= one.ms) ?? UNITS[3];
   return `${Math.max(0, Math.floor(ms / fitting.ms))} ${fitting.unit}`;
 }
 
-/** How long something took: "0 ms", "412 ms", "1.2 s", "4 min". */
+/** Formats an elapsed time: "0 ms", "412 ms", "1.2 s", "4 min". */
 export function formatSpan(ms: number): string {
   if (ms < 1_000) return `${Math.max(0, Math.round(ms))} ms`;
   return ms < 60_000 ? `${(ms / 1_000).toFixed(1)} s` : formatDuration(ms);
 }
 
-/** "03:12:08.412", in the reader's time zone. */
+/** "03:12:08.412", in the browser's time zone. */
 export function formatClock(atMs: number): string {
   const at = new Date(atMs);
   const two = (value: number): string => String(value).padStart(2, "0");
@@ -29,7 +28,7 @@ export function formatClock(atMs: number): string {
 
 export interface AgeProps {
   readonly atMs: number;
-  /** `nowMs` of the moment that is shown. */
+  /** `nowMs` of the displayed moment. */
   readonly nowMs: number;
   /** Appends "ago". */
   readonly ago?: true;

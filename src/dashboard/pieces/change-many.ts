@@ -9,7 +9,7 @@ import { formatNumber } from "./figure.js";
 
 export type ManyAction = "retry" | "cancel" | "delete" | "drop";
 
-/** The tasks that are meant: by id, or all that a filter finds. */
+/** The target tasks: either by ID, or all that match a filter. */
 export type Meant =
   | { readonly ids: ReadonlySet<string>; readonly filter?: undefined }
   | { readonly filter: TaskFilter; readonly ids?: undefined };
@@ -21,7 +21,7 @@ interface Words {
   /** "12 tasks retried." */
   readonly done: string;
   readonly consequence: string;
-  /** Said where there is none that it can change. */
+  /** Shown if the action applies to none of the tasks. */
   readonly can: string;
 }
 
@@ -58,7 +58,7 @@ const WORDS: Readonly<Record<ManyAction, Words>> = {
   },
 };
 
-/** As many as one call of the gateway takes. */
+/** The gateway's limit per call. */
 const IDS_PER_CALL = 1_000;
 
 export interface Progress {
@@ -68,10 +68,13 @@ export interface Progress {
   readonly stop: () => void;
 }
 
-/** What is under way; undefined while nothing is. Only one change is at a time. */
+/** The bulk action in progress, if any. Only one runs at a time. */
 export const manyProgress = signal<Progress | undefined>(undefined);
 
-/** Resolves once it is over, with how many were changed; 0 where it was let be. Tells by itself how it went. */
+/**
+ * Runs the action and reports the outcome to the user. Resolves with the number of changed tasks, or 0 if the
+ * user declines.
+ */
 export async function changeMany(
   action: ManyAction,
   meant: Meant,
@@ -118,11 +121,14 @@ function questionFor(
 interface Walked {
   readonly count: number;
   readonly isStopped: boolean;
-  /** What ended it, where some had been changed already. */
+  /** The error that interrupted the action after some tasks were changed. */
   readonly problem?: string;
 }
 
-/** Calls until all that are meant are through. @throws CallFailed by the first call */
+/**
+ * Pages through all target tasks.
+ * @throws CallFailed if a call fails before any task has changed
+ */
 async function walk(
   doing: string,
   asked: {

@@ -1,5 +1,5 @@
-// Values over time as lines (uPlot). The legend says the newest values, or those under the pointer; charts of
-// one page point at the same time.
+// A time series line chart (uPlot). The legend shows the latest values, or those under the pointer. All charts
+// on a page share one cursor.
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
@@ -10,11 +10,11 @@ import "./chart.css";
 
 export interface Line {
   readonly name: string;
-  /** Of a state, as styles/tokens.css has it ("running"), or "ink" and "quiet" for what is none. */
+  /** A state's tone from styles/tokens.css ("running"), or "ink" or "quiet" if the line is not a state. */
   readonly tone: string;
-  /** Tells lines of one tone apart, in px: line, gap. */
+  /** Distinguishes lines of the same tone: dash and gap length in px. */
   readonly dash?: readonly [number, number];
-  /** One for each step, the oldest first; null where nothing is known. */
+  /** One value per step, oldest first. Null if unknown. */
   readonly values: readonly (number | null)[];
 }
 
@@ -23,9 +23,9 @@ export interface ChartProps {
   readonly lines: readonly Line[];
   /** The time of each value. */
   readonly timesMs: readonly number[];
-  /** The scale reaches to this value at least, so that small ones look small. */
+  /** Minimum top of the scale, so that small values look small. */
   readonly leastTop: number;
-  /** A value in words: "1.2 s". */
+  /** Formats a value: "1.2 s". */
   readonly format: (value: number) => string;
 }
 
@@ -69,7 +69,7 @@ export function Chart(props: ChartProps) {
 
 type Data = uPlot.AlignedData;
 
-/** Draws into `.plot` of the figure, and again when values, width or colours change. */
+/** Draws into the figure's `.plot`, and redraws when the values, width or colours change. */
 function usePlot(
   figure: { readonly current: HTMLElement | null },
   props: ChartProps,
@@ -139,7 +139,7 @@ function optionsFor(
   shown: () => ChartProps,
   onPoint: (step: number | null) => void,
 ): uPlot.Options {
-  // A canvas knows no variables of CSS: it takes the colours that the legend has.
+  // A canvas cannot use CSS variables, so take the computed colours from the legend.
   const colourOf = (selector: string) => (): string => {
     const element = figure.querySelector(selector);
     return element === null ? "" : getComputedStyle(element).color;

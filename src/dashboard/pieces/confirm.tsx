@@ -1,5 +1,4 @@
-// Asks once before something that loses or interrupts work, and says what will happen; tells afterwards how it
-// went.
+// Confirmation dialogs for actions that lose or interrupt work, and notices that report their outcome.
 import { signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { askAgain } from "../state/responses.js";
@@ -10,7 +9,7 @@ export interface Question {
   readonly title: string;
   /** What will happen, and whether it can be undone. */
   readonly consequence: string;
-  /** The word on the button that does it: "Drop 12". */
+  /** The label of the confirm button: "Drop 12". */
   readonly action: string;
 }
 
@@ -26,7 +25,7 @@ let clearing: ReturnType<typeof setTimeout> | undefined;
 
 const NOTICE_MS = 6_000;
 
-/** Resolves with true once it is confirmed, with false when it is let be. */
+/** Resolves to true if the user confirms, and to false otherwise. */
 export function confirmed(question: Question): Promise<boolean> {
   asked.value?.answer(false);
   return new Promise((resolve) => {
@@ -40,7 +39,7 @@ export function confirmed(question: Question): Promise<boolean> {
   });
 }
 
-/** Does something and tells in a line how it went: `done` by what it gave, or why it was refused. */
+/** Awaits `work` and shows a notice: `done(result)` on success, or else the error. */
 export async function doAndTell<T>(work: Promise<T>, done: (result: T) => string): Promise<void> {
   try {
     tell(done(await work));
@@ -50,20 +49,20 @@ export async function doAndTell<T>(work: Promise<T>, done: (result: T) => string
   }
 }
 
-/** Tells in a line what was done; it goes by itself. */
+/** Shows a notice that disappears automatically. */
 export function tell(text: string): void {
   clearTimeout(clearing);
   notice.value = { text, isProblem: false };
   clearing = setTimeout(() => (notice.value = undefined), NOTICE_MS);
 }
 
-/** Tells in a line what went wrong; it stays until it is closed. */
+/** Shows an error notice that stays until it is closed. */
 export function tellProblem(error: unknown): void {
   clearTimeout(clearing);
   notice.value = { text: reasonOf(error), isProblem: true };
 }
 
-/** The place of question and notice; the shell has it once. */
+/** Renders the dialog and the notice. The shell mounts it once. */
 export function Dialogs() {
   return (
     <>

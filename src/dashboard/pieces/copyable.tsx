@@ -1,11 +1,11 @@
-// An id that a click copies whole, however short it is shown.
+// An ID that is copied in full on click, even if it is shown shortened.
 import { useSignal } from "@preact/signals";
 
 const TOLD_MS = 1_200;
 
 export interface CopyableProps {
   readonly text: string;
-  /** What is shown in its place, where there is no room for all of it. */
+  /** A shorter text to display if space is limited. */
   readonly short?: string;
 }
 
@@ -13,7 +13,8 @@ export function Copyable({ text, short = text }: CopyableProps) {
   const copied = useSignal<string | null>(null);
   const copy = async (event: MouseEvent): Promise<void> => {
     event.stopPropagation();
-    // Browsers have no clipboard on plain http but from localhost: then it is selected, to be copied by hand.
+    // Over plain HTTP, browsers offer the clipboard only on localhost. Elsewhere, select the text for manual
+    // copying.
     if (isSecureContext) await navigator.clipboard.writeText(text);
     else getSelection()?.selectAllChildren(event.currentTarget as HTMLElement);
     copied.value = isSecureContext ? text : null;

@@ -1,11 +1,11 @@
-// Stands where a list has nothing: what would be here, and the command that brings it.
+// The empty state of a list. It says what would appear here, and shows a command that creates it.
 import type { ComponentChildren } from "preact";
 import { Copyable } from "./copyable.js";
 
 export interface EmptyProps {
   /** "No dead letters. A task lands here when its attempts are used up." */
   readonly children: ComponentChildren;
-  /** A command for a terminal. */
+  /** A shell command. */
   readonly command?: string;
 }
 
@@ -18,7 +18,7 @@ export function Empty({ children, command }: EmptyProps) {
   );
 }
 
-/** A curl command for a call of this very gateway. */
+/** Builds a curl command for a call to this gateway. */
 export function curl(method: string, path: string, body?: unknown): string {
   const address = new URL(path, document.baseURI).href;
   const data =

@@ -1,4 +1,4 @@
-// Names and values, one below the other.
+// A vertical list of names and values.
 import type { ComponentChildren } from "preact";
 
 export function Facts({ children }: { readonly children: ComponentChildren }) {

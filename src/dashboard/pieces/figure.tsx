@@ -1,12 +1,12 @@
-// A number that changes without jumping: digits of one width, right-aligned, with room for as many as it is
-// likely to have.
+// A number that updates without shifting the layout. It has fixed-width, right-aligned digits and reserves its
+// likely width.
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const tenths = new Intl.NumberFormat("en", {
   minimumFractionDigits: 1,
   maximumFractionDigits: 1,
 });
 
-/** "4,930", "0.4": whole numbers from ten on, a tenth below where the value has one. */
+/** Formats as "4,930" or "0.4". Only non-integers below ten get a decimal place. */
 export function formatNumber(value: number): string {
   return Number.isInteger(value) || Math.abs(value) >= 10
     ? whole.format(value)
@@ -14,10 +14,10 @@ export function formatNumber(value: number): string {
 }
 
 export interface FigureProps {
-  /** Null is shown as a dash: not known. */
+  /** Null means unknown and is shown as a dash. */
   readonly value: number | null;
   readonly unit?: string;
-  /** Room for so many characters. */
+  /** Minimum width in characters. */
   readonly width?: number;
 }
 

@@ -1,8 +1,8 @@
-// What was opened is seen: on a phone it may stand below what it was opened from.
+// Scrolls an opened panel into view. On a phone, it may be below the element that opened it.
 import type { RefObject } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 
-/** For the `ref` of an element that is scrolled into sight whenever it shows another thing. */
+/** Returns a `ref` for an element that scrolls into view whenever `shown` changes. */
 export function useInSight(shown: string): RefObject<HTMLElement | null> {
   const element = useRef<HTMLElement>(null);
   useEffect(() => {

@@ -1,9 +1,9 @@
-// Where rows come and go by the second, those that come take the elements of those that go: that costs the
-// browser less than half of what new ones do.
+// Recycles the DOM elements of removed rows for new ones. In fast-changing tables, that costs the browser less
+// than half as much as creating elements.
 
 /**
- * The element of each row, as a number; a row keeps its own while it is drawn.
- * @param before slots of the rows that are drawn, by key
+ * Returns an element slot for each row. A row keeps its slot while it is rendered.
+ * @param before the slots of the currently rendered rows, by key
  */
 export function slotsOf(
   before: ReadonlyMap<string, number>,

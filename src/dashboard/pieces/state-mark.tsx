@@ -1,8 +1,8 @@
-// The state of a task, a node or a link: a shape, a word and a colour, so that it is told without any one of
-// them. Colours stand for states and for nothing else on the page.
+// Shows the state of a task, node or link with a shape, a word and a colour, so that no single cue is
+// essential. The page uses colour only for states.
 import type { ComponentChildren } from "preact";
 
-/** Shapes in a field of 12 by 12. `tone` names the colour in styles/tokens.css. */
+/** Shapes in a 12 by 12 view box. `tone` names the colour in styles/tokens.css. */
 const MARKS = {
   leader: { tone: "ink", shape: <circle cx="6" cy="6" r="4.5" fill="currentColor" /> },
   follower: { tone: "ink", shape: <circle cx="6" cy="6" r="4" /> },
@@ -20,7 +20,7 @@ const MARKS = {
 
 export type MarkName = keyof typeof MARKS;
 
-/** What the calls of the gateway name, by its mark. */
+/** Maps the gateway's state names to marks. */
 const OF_STATE: Readonly<Record<string, MarkName>> = {
   pending: "waiting",
   completed: "done",
@@ -42,7 +42,7 @@ const OF_STATE: Readonly<Record<string, MarkName>> = {
   down: "dead",
 };
 
-/** The mark of a state or role, by the name that the gateway gives it. */
+/** Returns the mark for a state or role name from the gateway. */
 export function markOf(state: string): MarkName {
   return OF_STATE[state] ?? (state in MARKS ? (state as MarkName) : "lost");
 }
@@ -52,9 +52,9 @@ export function toneOf(state: string): string {
 }
 
 export interface StateMarkProps {
-  /** As the gateway names it: "running", "dead", "leader", "lost". */
+  /** The gateway's name for the state: "running", "dead", "leader", "lost". */
   readonly state: string;
-  /** The word beside the shape; the state's own name by default. */
+  /** The label next to the shape. Defaults to the state's name. */
   readonly children?: ComponentChildren;
 }
 

@@ -1,6 +1,6 @@
-// A table of any length: only the rows on the screen are drawn. It is one stop of the Tab key; arrows, Page Up
-// and Down, Home and End move in it, Enter opens a row, `x` selects it, as a click on its box does; with Shift
-// all rows up to it.
+// A virtualized table that renders only the visible rows. It is a single tab stop. The arrow keys, Page Up,
+// Page Down, Home and End navigate, and Enter opens a row. `x` or a click on the checkbox selects a row, and
+// Shift-click selects a range.
 import { type Signal, useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useLayoutEffect, useRef } from "preact/hooks";
@@ -8,36 +8,39 @@ import { slotsOf } from "./row-slots.js";
 
 export interface Column<Row> {
   readonly title: string;
-  /** The title is read out, and not shown. */
+  /** The title is for screen readers only. */
   readonly isTitleUnseen?: boolean;
-  /** A track of CSS grid: "8ch", "minmax(12ch, 1fr)". It keeps its width whatever is in it. */
+  /** A CSS grid track: "8ch", "minmax(12ch, 1fr)". The width does not depend on the content. */
   readonly width: string;
-  /** Numbers stand at the end. */
+  /** Right-aligns the column, for numbers. */
   readonly align?: "end";
-  /** Left out where the screen is as narrow as a phone's. */
+  /** Hidden on phone-sized screens. */
   readonly isExtra?: boolean;
   readonly cell: (row: Row) => ComponentChildren;
 }
 
 export interface TableProps<Row> {
-  /** What is in it, for screen readers. */
+  /** Describes the table for screen readers. */
   readonly label: string;
   readonly columns: readonly Column<Row>[];
   readonly rows: readonly Row[];
   readonly keyOf: (row: Row) => string;
   readonly onOpen?: (row: Row) => void;
-  /** Keys of selected rows; without it rows cannot be selected. */
+  /** Keys of the selected rows. Omit it to disable selection. */
   readonly selected?: ReadonlySet<string>;
   readonly onSelect?: (selected: ReadonlySet<string>) => void;
-  /** Told which rows are drawn, `end` excluded: time to load what follows, or to ask for these anew. */
+  /**
+   * Called with the rendered range (`end` is exclusive), so that the caller can load more rows or refresh
+   * these.
+   */
   readonly onSeen?: (first: number, end: number) => void;
-  /** Shown in place of no rows: an `Empty`. */
+  /** An `Empty` element to show if there are no rows. */
   readonly empty: ComponentChildren;
 }
 
-/** As `--row` in styles/pieces.css. */
+/** Must match `--row` in styles/pieces.css. */
 const ROW_PX = 32;
-/** Drawn above and below what is seen, so that a quick scroll shows no gap. */
+/** Extra rows rendered above and below the viewport, so that fast scrolling shows no gap. */
 const SPARE_ROWS = 12;
 
 export function Table<Row>(newest: TableProps<Row>) {
@@ -138,7 +141,7 @@ function useRowSlots(keys: readonly string[]): readonly number[] {
   return slots;
 }
 
-/** None where rows cannot be selected. A click with Shift selects all rows from the active one to that which is clicked. */
+/** The checkbox column, if rows are selectable. Shift-click selects from the active row to the clicked one. */
 function boxColumns<Row>(
   { rows, keyOf, selected, onSelect }: TableProps<Row>,
   activeAt: number,
@@ -206,7 +209,7 @@ interface KeyContext<Row> extends TableProps<Row> {
 
 function onKey<Row>(event: KeyboardEvent, context: KeyContext<Row>): void {
   const { rows, keyOf, activeAt, moveTo, pageRows, onOpen, selected, onSelect } = context;
-  // Keys that are pressed in a cell's button are that button's.
+  // Ignore keys pressed on a button inside a cell.
   if (event.target !== event.currentTarget) return;
   if (event.ctrlKey || event.metaKey || event.altKey) return;
   const active = rows[activeAt];
@@ -228,7 +231,7 @@ function onKey<Row>(event: KeyboardEvent, context: KeyContext<Row>): void {
   event.preventDefault();
 }
 
-/** `selected` with `key` added, or without it where it was in. */
+/** Returns `selected` with `key` toggled. */
 export function toggled(selected: ReadonlySet<string>, key: string): ReadonlySet<string> {
   const next = new Set(selected);
   if (!next.delete(key)) next.add(key);
@@ -238,7 +241,7 @@ export function toggled(selected: ReadonlySet<string>, key: string): ReadonlySet
 function scrollIntoView(grid: HTMLElement | null, at: number): void {
   if (grid === null) return;
   const top = at * ROW_PX;
-  // The head covers the height of one row.
+  // The header covers the height of one row.
   const lowest = top + 2 * ROW_PX - grid.clientHeight;
   grid.scrollTop = Math.min(top, Math.max(lowest, grid.scrollTop));
 }
@@ -256,10 +259,10 @@ function cellClass<Row>({ align, isExtra }: Column<Row>): string {
   return `cell${align === "end" ? " end" : ""}${isExtra === true ? " extra" : ""}`;
 }
 
-// What is clicked stays what it was until the button is up again, however fast it changes.
+// Freezes a value while the pointer is down, so that the click target cannot change under it.
 
 export interface Held<Value> {
-  /** The newest value, or while the pointer is down that which it went down on. */
+  /** The latest value, or the value from when the pointer went down. */
   readonly value: Value;
   /** For `onPointerDown`. */
   readonly hold: () => void;
@@ -272,7 +275,7 @@ function useHeldWhilePressed<Value>(newest: Value): Held<Value> {
     const done = new AbortController();
     const release = (): void => {
       done.abort();
-      // After the click that follows.
+      // Release after the click event that follows.
       setTimeout(() => (held.value = null));
     };
     for (const type of ["pointerup", "pointercancel", "blur"]) {

@@ -1,9 +1,9 @@
-// A field that shows a text of the address and is typed in: a view is drawn several times a second, and a `value`
-// would take back what was typed each time.
+// Syncs an editable field with a URL parameter. Views render several times a second, so a controlled `value`
+// would discard the user's typing.
 import type { RefObject } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 
-/** For the `ref` of the field, which is set to `text` when that changes, and else left alone. */
+/** Returns a `ref` for the field. The field is overwritten only when `text` changes. */
 export function useTypedText(text: string): RefObject<HTMLInputElement> {
   const field = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => {

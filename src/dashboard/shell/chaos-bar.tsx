@@ -1,4 +1,4 @@
-// What was broken on purpose and still is, over every view, with the one button that heals all of it.
+// A bar above every view that lists the active injected faults, with a button that heals them all.
 import type { Frame, FrameLink } from "../../contract/resources/overview.js";
 import type { Moment } from "../state/history.js";
 import { doAndTell } from "../pieces/confirm.js";

@@ -1,4 +1,4 @@
-// What the page is before somebody has logged in.
+// The login page.
 import { useSignal } from "@preact/signals";
 import { reasonOf } from "../state/calls.js";
 import { isLoginNeeded, loggedInAs, logIn } from "../state/session.js";

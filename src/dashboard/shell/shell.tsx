@@ -1,4 +1,5 @@
-// The frame of the page: top line, navigation, the view that the address names, and what belongs to all views.
+// The page layout: the top line, the navigation, the view selected by the URL, and the elements shared by all
+// views.
 import { signal } from "@preact/signals";
 import type { FunctionComponent } from "preact";
 import { useEffect, useRef, useErrorBoundary } from "preact/hooks";
@@ -23,17 +24,17 @@ import { ChaosBar } from "./chaos-bar.js";
 import { Timeline } from "./timeline.js";
 import { TopLine } from "./top-line.js";
 
-// The views of the page, in the order of its navigation. A new one is a line here and a file in views/.
+// The views, in navigation order. To add one, add a line here and a file in views/.
 
 export interface ViewProps {
   readonly moment: Moment;
 }
 
 export interface View {
-  /** In the address: `#/workers`. */
+  /** The name in the URL: `#/workers`. */
   readonly name: string;
   readonly title: string;
-  /** The key after `g` that goes there. */
+  /** The key that opens the view after `g`. */
   readonly key: string;
   readonly draw: FunctionComponent<ViewProps>;
 }
@@ -48,7 +49,7 @@ const VIEWS: readonly View[] = [
   { name: "health", title: "Health", key: "h", draw: HealthView },
 ];
 
-// The field that `/` goes to: it looks for tasks, from whichever view.
+// The task search field, which `/` focuses from any view.
 
 const FIELD = "search";
 
@@ -66,7 +67,7 @@ function Search() {
     const input = (event.currentTarget as HTMLFormElement).elements.namedItem(FIELD);
     const text = input instanceof HTMLInputElement ? input.value.trim() : "";
     const q = text === "" ? null : text;
-    // In the list it is one more filter.
+    // In the task list, the search is added to the other filters.
     if (isInList) setParams({ q });
     else goTo("tasks", null, { q });
   };
@@ -84,7 +85,7 @@ function Search() {
   );
 }
 
-// What `?` shows: every key that works where the page is.
+// The `?` dialog, which lists the keyboard shortcuts of the current view.
 
 const isOpen = signal(false);
 
@@ -208,7 +209,7 @@ function CurrentView({ moment }: { readonly moment: Moment }) {
   );
 }
 
-// The address is the page's own: a jump to `#main` must not change it.
+// The URL hash holds the route, so the skip link must not change it to `#main`.
 function focusMain(event: MouseEvent): void {
   event.preventDefault();
   document.getElementById("main")?.focus();

@@ -1,4 +1,5 @@
-// The last ten minutes, under every view: who led when, what happened, and the way to any moment of it.
+// The timeline below every view. It shows the leaders and events of the last ten minutes, and navigates to any
+// moment in them.
 import type { Happening } from "../../contract/resources/overview.js";
 import { formatClock } from "../pieces/age.js";
 import { doAndTell } from "../pieces/confirm.js";
@@ -15,7 +16,7 @@ const KEYS: readonly KeyBinding[] = [
   { keys: "l", does: "back to now", run: () => lookAt(null) },
 ];
 
-/** A mesh that was just started has its first minute to fill. */
+/** Minimum span of the timeline, for a mesh that has just started. */
 const LEAST_MS = 60_000;
 
 export function Timeline({ moment }: { readonly moment: Moment }) {
@@ -126,7 +127,7 @@ function Track({ moment }: { readonly moment: Moment }) {
   );
 }
 
-/** The happening before or after the moment that is shown. */
+/** The event before or after the displayed moment. */
 function next(direction: 1 | -1): Happening | undefined {
   const { history } = shownHistory.value;
   const moment = shownMoment.value;
@@ -157,7 +158,7 @@ function open(input: HTMLInputElement): void {
   void doAndTell(opened, () => `Viewing ${file.name} (read-only).`);
 }
 
-// What the timeline shows of ten minutes: who led, and the happenings that somebody looks for.
+// The timeline's content: leadership spans and notable events.
 
 export interface Leadership {
   readonly leaderId: string | null;
@@ -166,7 +167,7 @@ export interface Leadership {
   readonly endsMs: number;
 }
 
-/** Who led from when to when, without gaps; a term without leader has null. */
+/** Contiguous spans of leadership. `leaderId` is null while there is no leader. */
 function leaderships(history: History, fromMs: number, toMs: number): readonly Leadership[] {
   const spans: Leadership[] = [];
   for (const { atMs, leaderId, term } of history.frames()) {
@@ -181,11 +182,11 @@ function leaderships(history: History, fromMs: number, toMs: number): readonly L
 interface Look {
   readonly tone: string;
   readonly shape: string;
-  /** Of several at one place the weightiest is shown. */
+  /** If several marks overlap, the one with the highest weight is shown. */
   readonly weight: number;
 }
 
-/** Votes and leases come with each election, and are in the list of what happened. */
+/** Votes and leases have no mark, because every election has them. They appear in the event list. */
 const LOOKS: Readonly<Record<string, Look>> = {
   leader: { tone: "ink", shape: "●", weight: 5 },
   process: { tone: "dead", shape: "▲", weight: 4 },
@@ -197,7 +198,7 @@ const LOOKS: Readonly<Record<string, Look>> = {
   drain: { tone: "waiting", shape: "−", weight: 2 },
 };
 
-/** Marks are at least so far apart: some 100 on the whole timeline. */
+/** Minimum spacing of marks, which allows about 100 on the timeline. */
 const APART_MS = 6_000;
 
 export interface TimelineMark extends Look {

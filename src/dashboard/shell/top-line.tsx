@@ -1,5 +1,5 @@
-// The line that is always there: it answers "is it well?" in words, says which moment is shown, and says so
-// where that is old.
+// The status line above every view. It shows the mesh's health and the displayed moment, and warns if the data
+// is stale.
 import type { Frame } from "../../contract/resources/overview.js";
 import type { Moment } from "../state/history.js";
 import { formatClock, formatDuration } from "../pieces/age.js";
@@ -45,7 +45,7 @@ export function TopLine({ moment }: { readonly moment: Moment | undefined }) {
   );
 }
 
-/** "Healthy", or the first reason why not and how many more there are. */
+/** "Healthy", or the first problem and the number of others. */
 export function verdictOf({ health }: Frame): string {
   const [first, ...others] = health.reasons;
   if (first === undefined) return health.status === "healthy" ? "Healthy" : health.status;

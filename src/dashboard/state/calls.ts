@@ -1,13 +1,13 @@
-// What the page asks of the gateway beside the stream: calls that read or change something.
+// HTTP calls to the gateway, other than the event stream.
 import type { ProblemJson } from "../../contract/resources/responses.js";
 
-/** Told to the window where the gateway does not know, or not any more, who calls. */
+/** A window event, dispatched when the caller is not or no longer authenticated. */
 export const REJECTED = "taskmesh-refused";
 
-/** The gateway refused, or was not reached; `message` is for people. */
+/** The gateway rejected the call or was unreachable. `message` is user-facing. */
 export class CallFailed extends Error {
   override readonly name = "CallFailed";
-  /** As docs/reference/http-api.md lists them; null where no answer came. */
+  /** An error code from docs/reference/http-api.md. Null if there was no response. */
   readonly code: string | null;
 
   constructor(message: string, code: string | null) {
@@ -17,7 +17,7 @@ export class CallFailed extends Error {
 }
 
 /**
- * Calls the gateway, `path` without a leading slash, and resolves with its answer's JSON.
+ * Calls the gateway and resolves with the parsed JSON response. `path` has no leading slash.
  * @throws CallFailed
  */
 export async function call<T>(
@@ -27,7 +27,7 @@ export async function call<T>(
   signal?: AbortSignal,
 ): Promise<T> {
   const headers: Record<string, string> = { accept: "application/json" };
-  // A browser may send a request again by itself when a connection breaks: it takes effect once.
+  // A browser may resend a request after a broken connection. The key makes it take effect once.
   if (method !== "GET") headers["idempotency-key"] = randomKey();
   if (body !== undefined) headers["content-type"] = "application/json";
   const answer = await fetch(path, {
@@ -47,7 +47,7 @@ export async function call<T>(
   throw new CallFailed(message, problem.code ?? null);
 }
 
-/** What went wrong, in words, whatever was thrown. */
+/** Returns the message of any thrown value. */
 export function reasonOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
@@ -60,13 +60,13 @@ function problemOf(text: string): ProblemJson {
   }
 }
 
-// `crypto.randomUUID` is there on https and localhost alone.
+// `crypto.randomUUID` is available only on HTTPS and localhost.
 function randomKey(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(16));
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/** What narrows a list of tasks down, as in the query of `GET /tasks`. */
+/** The filter parameters of `GET /tasks`. */
 export type TaskFilter = Readonly<
   Partial<
     Record<

@@ -1,8 +1,8 @@
-// The last ten minutes of the mesh, as the browser keeps them: bounded in time and in size, so that a page
-// that stays open for a week takes no more memory than one of an hour.
+// Keeps the last ten minutes of the mesh's state in the browser. It is limited by age and size, so memory does
+// not grow however long the page stays open.
 import type { Frame, FrameLink, FrameNode, Happening } from "../../contract/resources/overview.js";
 
-/** What a view shows: the mesh at one time, and what had happened until then. */
+/** The input of a view: the mesh's state at one time, and the events up to then. */
 export interface Moment {
   readonly frame: Frame;
   /** Oldest first. */
@@ -14,17 +14,17 @@ export interface Moment {
 
 export const KEPT_MS = 600_000;
 const MAX_NODE_EVENTS = 5_000;
-/** Of JSON, all frames together; a mesh of 60 nodes has frames of some 100 KB. */
+/** Total JSON length of all frames. A frame of a 60-node mesh has about 100 KB. */
 const MAX_FRAME_CHARS = 24_000_000;
-/** Between two happenings of the same time, so that a time names one of them. */
+/** Offset between simultaneous events, so that a time identifies one event. */
 const APART_MS = 0.01;
 
-/** Happenings that follow one another within this are of one flurry, such as an election. */
+/** Events closer together than this belong to one burst, such as an election. */
 const FLURRY_GAP_MS = 1_000;
 const MAX_FLURRY_MS = 5_000;
 const CLOCKS_DIFFER_MS = 300;
 
-/** What one browser hands to another as a file. */
+/** A history that can be shared as a file. */
 export interface Recording {
   readonly frames: readonly Frame[];
   readonly happenings: readonly Happening[];
@@ -41,7 +41,10 @@ export class History {
   #frames: KeptFrame[] = [];
   #happenings: Happening[] = [];
   #chars = 0;
-  /** The gateway that tells at present, by its part of the ids, the last number of its own that was taken in, and until when another one had told before it. */
+  /**
+   * The ID prefix of the current gateway, its last accepted sequence number, and the time up to which the
+   * previous gateway had reported.
+   */
   #gateway = "";
   #number = 0;
   #knownUntilMs = Number.NEGATIVE_INFINITY;
@@ -66,11 +69,11 @@ export class History {
     return this.#happenings;
   }
 
-  /** Adds a frame, unless it was told before. `chars` is the length of its JSON. */
+  /** Adds a frame unless it is a duplicate. `chars` is the length of its JSON. */
   addFrame(frame: Frame, chars: number): void {
     if (!this.#isNew(frame)) return;
     const { atMs } = frame;
-    // The gateway's clock was set back: what it had said of the time to come is wrong.
+    // The gateway's clock was set back, so discard everything with a later time.
     if (atMs <= (this.newest?.atMs ?? 0)) this.#forgetFrom(atMs);
     this.#frames.push({ atMs, frame, chars });
     this.#chars += chars;
@@ -81,7 +84,7 @@ export class History {
     }
   }
 
-  /** Adds a happening, unless it was told before. */
+  /** Adds an event unless it is a duplicate. */
   addEvent(happening: Happening): void {
     if (!this.#isNew(happening)) return;
     let atMs = addressable(happening.atMs);
@@ -93,20 +96,23 @@ export class History {
     this.#happenings.splice(0, Math.max(recent, this.#happenings.length - MAX_NODE_EVENTS));
   }
 
-  /** The mesh as it was then, with what had happened until then; the oldest frame for a time before it. */
+  /**
+   * The mesh's state at `atMs`, including the events up to then. An earlier time than the history covers gets
+   * the oldest frame.
+   */
   frameAt(atMs: number): Frame | undefined {
     const [oldest] = this.#frames;
     if (oldest === undefined || atMs < oldest.atMs) return oldest?.frame;
     const until = firstAfter(this.#happenings, atMs);
     const baseMs = this.#quietBefore(until, atMs);
     const base = this.#frames[firstAfter(this.#frames, baseMs) - 1] ?? oldest;
-    // A flurry that began before the oldest frame is drawn onto that one, whole.
+    // A burst that began before the oldest frame is replayed onto that frame in full.
     const fromMs = Math.min(base.atMs, baseMs);
     return replay(base.frame, this.#happenings.slice(firstAfter(this.#happenings, fromMs), until));
   }
 
-  // Happenings are timed by the clocks of nodes, frames by the gateway's: a frame may know already what is told
-  // to have happened a moment later. So a flurry of happenings is drawn onto a frame from before it.
+  // Events are timed by the nodes' clocks and frames by the gateway's, so a frame may already reflect an event
+  // with a slightly later time. A burst of events is therefore replayed onto a frame from before it.
   #quietBefore(until: number, atMs: number): number {
     let quietMs = atMs;
     for (const { atMs: beforeMs } of this.#happenings.slice(0, until).reverse()) {
@@ -116,7 +122,7 @@ export class History {
     return quietMs;
   }
 
-  /** What had happened until then, oldest first. */
+  /** The events up to `atMs`, oldest first. */
   happeningsUntil(atMs: number): readonly Happening[] {
     return this.#happenings.slice(0, firstAfter(this.#happenings, atMs));
   }
@@ -126,8 +132,8 @@ export class History {
     return this.#frames.map(({ frame }) => frame);
   }
 
-  // Ids are "gateway-number", in the order in which a gateway tells. Another gateway tells the last minutes
-  // again, in words of its own.
+  // IDs have the form "gateway-number" and increase within a gateway. A different gateway resends the last
+  // minutes under its own IDs.
   #isNew({ id, atMs }: Frame | Happening): boolean {
     const [gateway = "", number = ""] = id.split("-");
     if (gateway !== this.#gateway) {
@@ -148,12 +154,12 @@ export class History {
   }
 }
 
-/** A time as the page's address has it. */
+/** Rounds a time to the precision used in the URL. */
 export function addressable(atMs: number): number {
   return Math.round(atMs / APART_MS) / (1 / APART_MS);
 }
 
-/** Position of the first item that is later than `atMs`, in a list that is sorted by time. */
+/** Index of the first item later than `atMs`, in a list sorted by time. */
 export function firstAfter(items: readonly { readonly atMs: number }[], atMs: number): number {
   let low = 0;
   let high = items.length;
@@ -166,13 +172,13 @@ export function firstAfter(items: readonly { readonly atMs: number }[], atMs: nu
   return low;
 }
 
-// The mesh right after a happening. Frames are a moment apart, and an election is over within one: what
-// happened since the frame is put into it, so that each step back or forward has its own picture.
+// Reconstructs the mesh's state right after an event. A whole election can fit between two frames, so events
+// are replayed onto the previous frame to give each step its own state.
 
-/** The next frame tells how long a lease is. */
+/** A placeholder until the next frame reports the real lease. */
 const FRESH_LEASE_MS = 1_000;
 
-/** `frame` with what happened after it, oldest first. */
+/** Applies the events to `frame`, oldest first. */
 function replay(frame: Frame, happenings: readonly Happening[]): Frame {
   return happenings.reduce(afterOne, frame);
 }
@@ -225,7 +231,7 @@ function healthAfter(facts: Happening["facts"]): Frame["health"] {
   return { status: status as Frame["health"]["status"], reasons };
 }
 
-/** @param kind of a finding of src/gateway/overview/differences.ts */
+/** @param kind the kind of a finding in src/gateway/overview/differences.ts */
 function processAfter(kind: unknown): Partial<FrameNode> {
   switch (kind) {
     case "killed":

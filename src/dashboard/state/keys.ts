@@ -1,27 +1,30 @@
-// The page's keyboard: each view adds its keys while it is there, and `?` lists those that work at the time.
+// Keyboard shortcuts. Each view registers its own while it is mounted, and `?` lists the active ones.
 import { signal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 
 export interface KeyBinding {
-  /** One key as `KeyboardEvent.key` has it, or two that follow each other: "g m". */
+  /** A `KeyboardEvent.key` value, or a sequence of two: "g m". */
   readonly keys: string;
-  /** What it does, for the list: "go to Mesh". */
+  /** The description in the shortcut list: "go to Mesh". */
   readonly does: string;
   readonly run: () => void;
 }
 
-/** Within which the second key of two has to follow. */
+/** Maximum delay between the two keys of a sequence. */
 const FOLLOW_MS = 1_200;
 
 const groups = signal<readonly (readonly KeyBinding[])[]>([]);
 let first: { readonly key: string; readonly atMs: number } | undefined;
 
-/** All keys that work now, in the order in which they were added. */
+/** All active shortcuts, in registration order. */
 export function activeKeys(): readonly KeyBinding[] {
   return groups.value.flat();
 }
 
-/** Adds keys for as long as the component is there. `bindings` is read once: keep it outside. */
+/**
+ * Registers shortcuts while the component is mounted. Define `bindings` outside the component, so that it is
+ * stable.
+ */
 export function useKeys(bindings: readonly KeyBinding[]): void {
   useEffect(() => {
     groups.value = [...groups.peek(), bindings];

@@ -1,5 +1,5 @@
-// Moving through time: stopped at a moment, one happening back or forward, or playing on from it at a speed of
-// its own until now is reached.
+// Time navigation: pausing at a moment, stepping between events, and playing at a chosen speed until the
+// present.
 import { signal } from "@preact/signals";
 import { addressable } from "./history.js";
 import { chosenMoment, setParams } from "./route.js";
@@ -7,20 +7,23 @@ import { chosenMoment, setParams } from "./route.js";
 export const SPEEDS = [0.25, 1, 4] as const;
 export type Speed = (typeof SPEEDS)[number];
 
-/** Between two pictures while it plays. */
+/** Interval between updates during playback. */
 const STEP_MS = 50;
 
 export const speed = signal<Speed>(1);
-/** The moment that is played, in ms since 1970; null where nothing plays. The address has it once it stops. */
+/**
+ * The playback position in ms since the epoch, or null if not playing. It is written to the URL when playback
+ * stops.
+ */
 export const playheadMs = signal<number | null>(null);
 let timer: ReturnType<typeof setInterval> | undefined;
 
-/** The moment that is looked at, in ms since 1970; null for now. */
+/** The displayed time in ms since the epoch, or null for the live view. */
 export function lookedAtMs(): number | null {
   return playheadMs.value ?? chosenMoment();
 }
 
-/** Plays on from a moment until `endMs` tells that all has been played. */
+/** Plays from `fromMs` until it reaches `endMs()`. */
 export function play(fromMs: number, endMs: () => number): void {
   clearInterval(timer);
   playheadMs.value = fromMs;
@@ -34,7 +37,7 @@ export function play(fromMs: number, endMs: () => number): void {
   }, STEP_MS);
 }
 
-/** Stops at a moment; null is now, which goes on. */
+/** Pauses at a moment. Null returns to the live view. */
 export function lookAt(atMs: number | null): void {
   clearInterval(timer);
   playheadMs.value = null;

@@ -1,4 +1,4 @@
-// The last ten minutes as a file: saved here, sent to a colleague, looked into on another page.
+// Saves the last ten minutes to a file, and loads such a file in another dashboard.
 import type { Frame, Happening } from "../../contract/resources/overview.js";
 import type { History, Recording } from "./history.js";
 
@@ -6,7 +6,7 @@ const KIND = "taskmesh recording";
 const VERSION = 1;
 const MAX_BYTES = 100_000_000;
 
-/** Hands what is kept to the browser as a download. */
+/** Downloads the history as a file. */
 export function saveRecording(history: History): void {
   const happenings = history.happenings;
   const content = JSON.stringify({
@@ -24,8 +24,8 @@ export function saveRecording(history: History): void {
 }
 
 /**
- * What is in a file that `saveRecording` made.
- * @throws Error in words for people, for any other file
+ * Reads a file created by `saveRecording`.
+ * @throws Error with a user-facing message for any other file
  */
 export async function readRecording(file: File): Promise<Recording> {
   if (file.size > MAX_BYTES) throw new Error(`${file.name} is too large to be a recording.`);
@@ -57,7 +57,7 @@ function isListOf<T>(value: unknown, isOne: (item: unknown) => item is T): value
   return Array.isArray(value) && value.every(isOne);
 }
 
-// As far as a page that draws them would break.
+// Checks only what rendering needs in order not to throw.
 function isFrame(value: unknown): value is Frame {
   if (!isRecord(value) || typeof value["atMs"] !== "number") return false;
   const { nodes, links, health, redis, rates, chaos } = value;

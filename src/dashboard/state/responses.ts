@@ -1,13 +1,13 @@
-// Answers of the gateway's calls for views that need more than the stream tells: asked again when the stream
-// says that the mesh has changed, and kept for a while, so that a step back in time shows what was there.
+// Fetches data that the event stream lacks. Responses are refetched when the stream reports a change, and
+// cached so that stepping back in time shows earlier ones.
 import { signal, useSignal, useSignalEffect } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { call, CallFailed, reasonOf } from "./calls.js";
 import { newestFrame, pastMs } from "./store.js";
 
-/** Between two calls for the same, in ms, unless the view says otherwise. */
+/** Default minimum interval between calls for the same path. */
 const PAUSE_MS = 1_000;
-/** Of JSON, all kept answers together. */
+/** Total JSON length of all cached responses. */
 const MAX_CHARS = 16_000_000;
 
 interface KeptResponse {
@@ -25,22 +25,28 @@ const kept: KeptResponse[] = [];
 let keptChars = 0;
 
 export interface Answer<T> {
-  /** Undefined until there is one, once the resource is deleted, and for a moment at which this page had not asked. */
+  /**
+   * Undefined before the first response, after the resource is deleted, and for a past moment with no cached
+   * response.
+   */
   readonly data: T | undefined;
-  /** Why there is no newer one. */
+  /** Why the latest refresh failed. */
   readonly problem: string | null;
 }
 
 export interface ResponseOptions {
-  /** Between two calls, in ms: longer for an answer that is costly, or changes seldom. */
+  /** Minimum interval between calls. Raise it for responses that are expensive or rarely change. */
   readonly pauseMs?: number;
-  /** The newest answer tells of earlier moments, too: it is given for them all, and the view picks out theirs. */
+  /**
+   * The latest response also covers earlier times. It is returned for every moment, and the view selects the
+   * relevant part.
+   */
   readonly coversPast?: boolean;
 }
 
 /**
- * The answer to `GET path` at the moment that is looked at, kept fresh while the component is there.
- * @param path without a leading slash; null asks nothing
+ * The response to `GET path` at the displayed moment, refreshed while the component is mounted.
+ * @param path without a leading slash; null makes no call
  * @param options read once
  */
 export function useResponse<T>(path: string | null, options: ResponseOptions = {}): Answer<T> {
@@ -70,7 +76,7 @@ export function useResponse<T>(path: string | null, options: ResponseOptions = {
   return { data: isCurrent ? (answer.value?.data as T) : undefined, problem: problem.value };
 }
 
-/** Asks anew for all that is shown: something was changed from this page. */
+/** Refetches everything on display, after this page has made a change. */
 export function askAgain(): void {
   changes.value += 1;
 }
@@ -80,7 +86,7 @@ interface ResponseListener {
   readonly onProblem: (error: unknown) => void;
 }
 
-/** Asks now and whenever a new frame has come since; returns what ends it. */
+/** Fetches now and after each new frame. Returns a function that stops it. */
 function keepFresh(
   path: string,
   { pauseMs = PAUSE_MS, coversPast = false }: ResponseOptions,
@@ -115,7 +121,7 @@ function keepFresh(
   };
 }
 
-/** Keeps an answer that was had in another way, so that `useResponse` has it for a moment in the past. */
+/** Caches a response that was fetched elsewhere, so that `useResponse` can return it for a past moment. */
 export function keepResponse(
   path: string,
   data: unknown,

@@ -1,14 +1,13 @@
-// Where the page is: the view, what is chosen in it, its filters and the moment in time all stand in the
-// address, behind the `#`, so that Back works and a link shows a colleague the same. The gateway's own paths
-// stay those of its calls.
+// Hash-based routing. The view, the selection, the filters and the displayed time are all in the URL, so that
+// Back works and links can be shared. The hash keeps routes separate from the gateway's API paths.
 import { signal } from "@preact/signals";
 
 export interface Route {
-  /** Name of a view, as shell/views.ts has it. */
+  /** The name of a view in shell/shell.tsx. */
   readonly view: string;
-  /** What is chosen there: a task, a queue, a node. */
+  /** The selected task, queue or node. */
   readonly id: string | null;
-  /** Filters and whatever else a view keeps; `at` is the moment in time, for all of them. */
+  /** Filters and other view state. `at` is the displayed time, shared by all views. */
   readonly params: Readonly<Record<string, string>>;
 }
 
@@ -19,18 +18,18 @@ const current = signal(parseRoute(location.hash));
 
 addEventListener("hashchange", () => (current.value = parseRoute(location.hash)));
 
-/** The page's address, taken apart. Reading it in a component draws that again when it changes. */
+/** The parsed URL. A component that reads it re-renders when it changes. */
 export function currentRoute(): Route {
   return current.value;
 }
 
-/** The moment in time that is looked at, in ms since 1970; null for now. */
+/** The time in the URL in ms since the epoch, or null for the live view. */
 export function chosenMoment(): number | null {
   const atMs = Number(current.value.params[MOMENT] ?? Number.NaN);
   return Number.isFinite(atMs) ? atMs : null;
 }
 
-/** The address of a place, for a link. The moment that is looked at stays. */
+/** Builds a link to a route, preserving the displayed time. */
 export function hrefOf(
   view: string,
   id: string | null = null,
@@ -44,14 +43,14 @@ export function hrefOf(
   });
 }
 
-/** Goes to a place, as a click on `hrefOf` of it does. */
+/** Navigates to a route, like a click on its `hrefOf` link. */
 export function goTo(...place: Parameters<typeof hrefOf>): void {
   location.hash = hrefOf(...place);
 }
 
 /**
- * Sets or, with null, removes parameters of the place where the page is. No step of Back each: typing into a
- * filter would fill the history.
+ * Sets parameters of the current route; null removes one. It replaces the history entry, because typing in a
+ * filter would otherwise flood the browser history.
  */
 export function setParams(params: Readonly<Record<string, string | null>>): void {
   const { view, id, params: before } = current.value;

@@ -1,4 +1,5 @@
-// Who is logged in, and what he may do: the page offers nothing else. What counts is what the gateway lets through.
+// Tracks who is logged in and their rights. The page hides actions that they may not take, but the gateway
+// enforces access.
 import { signal } from "@preact/signals";
 import type { Moment } from "./history.js";
 import { call, REJECTED } from "./calls.js";
@@ -6,45 +7,50 @@ import { call, REJECTED } from "./calls.js";
 export type Right = "read" | "submit" | "operate" | "admin";
 
 interface Session {
-  /** Whose token it is. */
+  /** The token's name. */
   readonly name: string | null;
   readonly takesToken: boolean;
   readonly may: readonly { readonly right: Right; readonly queues: readonly string[] | null }[];
 }
 
-/** Undefined before the gateway has told. */
+/** Undefined until the gateway responds. */
 const session = signal<Session | undefined>(undefined);
 
-/** Asks the gateway; a page that it does not answer goes on, and is told of that as ever. */
+/**
+ * Loads the session. If the gateway does not respond, the page continues and shows the usual outage message.
+ */
 export async function lookWhoIsThere(): Promise<void> {
   session.value = await call<Session>("GET", "session").catch(() => undefined);
-  // A session ends while the page is open: by its time, or because its token was removed.
+  // A session can end while the page is open, by expiry or because its token was revoked.
   addEventListener(REJECTED, () => void leaveWhereEnded());
 }
 
-/** Whether the page has nothing to show before somebody has logged in. */
+/** Whether the user must log in before the page can show anything. */
 export function isLoginNeeded(): boolean {
   return session.value?.takesToken === true && !mayDo("read");
 }
 
-/** Begins a session and the page anew. @throws CallFailed */
+/**
+ * Starts a session and reloads the page.
+ * @throws CallFailed
+ */
 export async function logIn(token: string): Promise<void> {
   session.value = await call<Session>("POST", "session", { token });
   if (!isLoginNeeded()) location.reload();
 }
 
-/** Ends the session; nothing of what was shown stays in the page. */
+/** Ends the session, and reloads so that no data remains on the page. */
 export async function logOut(): Promise<void> {
   await call("DELETE", "session");
   location.reload();
 }
 
-/** Whose session it is; null where nobody had to log in. */
+/** The session's name, or null if nobody is logged in. */
 export function loggedInAs(): string | null {
   return session.value?.name ?? null;
 }
 
-/** @param queue default: in some queue at least */
+/** @param queue if omitted, the right in any queue suffices */
 export function mayDo(right: Right, queue?: string): boolean {
   if (session.value === undefined) return true;
   const found = session.value.may.find((one) => one.right === right);
@@ -52,7 +58,7 @@ export function mayDo(right: Right, queue?: string): boolean {
   return found.queues === null || queue === undefined || found.queues.includes(queue);
 }
 
-/** Whether something can be done here and now: not in the past, and not by a page that only shows. */
+/** Whether an action is available. It is not when viewing the past or on a read-only page. */
 export function canDo({ frame, isPast }: Moment, right: Right, queue?: string): boolean {
   return !isPast && !frame.readOnly && mayDo(right, queue);
 }

@@ -1,31 +1,31 @@
-// The one store of the page. What the stream brings goes into the history at once and is shown with the next
-// frame of the screen, however much came; views are functions of the moment that `shownMoment` gives them.
+// The dashboard's store. Stream updates enter the history immediately and are rendered at most once per
+// animation frame. Views are functions of `shownMoment`.
 import { computed, signal } from "@preact/signals";
 import type { Frame, Happening } from "../../contract/resources/overview.js";
 import { REJECTED } from "./calls.js";
 import { History, type Recording, type Moment } from "./history.js";
 import { lookAt, lookedAtMs } from "./playback.js";
 
-/** The gateway sends something at least each 5 s. */
+/** The gateway sends an update at least every 5 s. */
 const OLD_AFTER_MS = 12_000;
 
 const live = new History();
-/** Shown in place of the living mesh while it is open. */
+/** An open recording replaces the live mesh. */
 const recording = signal<History | undefined>(undefined);
-/** Counts what was taken in, so that what is computed from the history is computed again. */
+/** Incremented when the history changes, to invalidate computed values. */
 const version = signal(0);
 const isConnected = signal(true);
 const browserNowMs = signal(Date.now());
-/** How far the gateway's clock is ahead of the browser's: known best from what arrived fastest. */
+/** How far the gateway's clock is ahead of the browser's. The fastest frame gives the best estimate. */
 let aheadMs: number | undefined;
 let isDrawing = false;
 
-/** Begins to listen; the page does so once. */
+/** Connects to the stream. Called once. */
 export function startStore(): void {
   openFeed("overview", {
     onFrame: (frame, chars) => {
       const seemsAheadMs = frame.atMs - Date.now();
-      // Far behind what was known, one of the two clocks was set.
+      // An offset far below the estimate means that one of the clocks was adjusted.
       const isSet = aheadMs !== undefined && seemsAheadMs < aheadMs - OLD_AFTER_MS;
       aheadMs = isSet ? seemsAheadMs : Math.max(aheadMs ?? seemsAheadMs, seemsAheadMs);
       live.addFrame(frame, chars);
@@ -52,7 +52,7 @@ function drawSoon(): void {
   });
 }
 
-/** What is looked into: the living mesh, or a recording. Reading it in a component draws that again as it grows. */
+/** The displayed history: the live mesh or a recording. A component that reads it re-renders as it grows. */
 export const shownHistory = computed(() => ({
   history: (version.value, recording.value ?? live),
   isRecording: recording.value !== undefined,
@@ -60,15 +60,15 @@ export const shownHistory = computed(() => ({
 
 const liveNowMs = computed(() => browserNowMs.value + (version.value, aheadMs ?? 0));
 
-/** Now by the gateway's clock; in a recording its end. */
+/** The current time by the gateway's clock, or the end of the open recording. */
 export const endMs = computed(() =>
   recording.value === undefined ? liveNowMs.value : (recording.value.newest?.atMs ?? 0),
 );
 
-/** The newest frame of the living mesh, whatever is looked at; undefined before the first one came. */
+/** The latest live frame, regardless of what is displayed. Undefined before the first. */
 export const newestFrame = computed<Frame | undefined>(() => (version.value, live.newest));
 
-/** The moment that the page shows: now, or the one that was stepped back to. */
+/** The displayed moment: the present, or a selected time in the past. */
 export const shownMoment = computed<Moment | undefined>(() => {
   const { history, isRecording } = shownHistory.value;
   const lookedAt = lookedAtMs();
@@ -83,12 +83,12 @@ export const shownMoment = computed<Moment | undefined>(() => {
   return { frame, happenings, nowMs, isPast };
 });
 
-/** The time of the moment that is shown, where that is not now. */
+/** The displayed time, or null in the live view. */
 export const pastMs = computed(() =>
   shownMoment.value?.isPast === true ? shownMoment.value.nowMs : null,
 );
 
-/** Looks into a recording; undefined goes back to the living mesh. */
+/** Opens a recording. Undefined returns to the live mesh. */
 export function openRecording(opened: Recording | undefined): void {
   recording.value = opened && History.of(opened);
   lookAt(null);
@@ -96,11 +96,11 @@ export function openRecording(opened: Recording | undefined): void {
 
 export interface Freshness {
   readonly isConnected: boolean;
-  /** Since the gateway was last heard, in ms; null where that is no longer than it should be. */
+  /** Time since the last frame. Null if that is within the normal interval. */
   readonly silentForMs: number | null;
 }
 
-/** Whether what is shown as "now" is so. */
+/** Whether the live view is up to date. */
 export const freshness = computed<Freshness>(() => {
   const silentForMs = liveNowMs.value - (newestFrame.value?.atMs ?? liveNowMs.value);
   return {
@@ -109,9 +109,9 @@ export const freshness = computed<Freshness>(() => {
   };
 });
 
-// The stream of the mesh's state, taken up again where it broke off. A browser does that by itself after a
-// broken connection, with Last-Event-ID, and gives up for good after an answer that is no stream (a gateway
-// that restarts behind a proxy): then it is opened anew with the id of what came last.
+// Subscribes to the mesh's state stream, and resumes it after interruptions. The browser reconnects with
+// Last-Event-ID after a broken connection. It gives up after a response that is not a stream, as when a gateway
+// restarts behind a proxy. The stream is then reopened with the last ID.
 
 const REOPEN_MS = 2_000;
 
@@ -140,7 +140,7 @@ function openFeed(url: string, listener: FeedListener): void {
     source.addEventListener("error", () => {
       listener.onConnected(false);
       if (source.readyState !== EventSource.CLOSED) return;
-      // It may be that the session has ended, of which no stream tells.
+      // The session may have ended, which EventSource cannot report.
       dispatchEvent(new Event(REJECTED));
       setTimeout(open, REOPEN_MS);
     });

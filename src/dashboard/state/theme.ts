@@ -1,4 +1,4 @@
-// Light or dark: as the system has it, unless somebody chose otherwise on this page.
+// The light or dark theme. It follows the system unless the user overrides it.
 import { signal } from "@preact/signals";
 
 export type Theme = "system" | "light" | "dark";
@@ -9,14 +9,14 @@ const ORDER: readonly Theme[] = ["system", "light", "dark"];
 export const theme = signal<Theme>(remembered());
 apply(theme.value);
 
-/** Chooses the next of system, light and dark. */
+/** Cycles through system, light and dark. */
 export function nextTheme(): void {
   theme.value = ORDER[(ORDER.indexOf(theme.value) + 1) % ORDER.length] ?? "system";
   apply(theme.value);
   try {
     localStorage.setItem(KEY, theme.value);
   } catch {
-    // A browser that keeps nothing shows the chosen one until the page is closed.
+    // Without storage, the choice lasts until the page is closed.
   }
 }
 

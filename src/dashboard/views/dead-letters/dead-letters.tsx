@@ -1,4 +1,4 @@
-// Tasks that have failed for good, by type and error: to see what went wrong, and to run them again or drop them.
+// Shows permanently failed tasks grouped by type and error, with actions to retry or drop them.
 import type { ComponentChildren } from "preact";
 import { errorLines, errorSummary } from "../../../contract/error-text.js";
 import type { GroupPage } from "../../../contract/resources/responses.js";
@@ -17,7 +17,7 @@ import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import "./dead-letters.css";
 
-/** All of them are gone through for an answer. */
+/** Each response scans all dead letters. */
 const SELDOM = { pauseMs: 5_000 };
 
 export function DeadLetters({ moment }: { readonly moment: Moment }) {
@@ -95,7 +95,7 @@ function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
 }
 
 interface ActionsProps {
-  /** Which tasks they take, as the buttons say it. */
+  /** Names the affected tasks in the button labels. */
   readonly of: string;
   readonly filter: TaskFilter;
 }
@@ -127,7 +127,7 @@ function Actions({ of, filter }: ActionsProps) {
 
 export interface GroupProps {
   readonly group: DeadLetterGroupJson;
-  /** What can be done with its tasks. */
+  /** The actions for the group's tasks. */
   readonly children: ComponentChildren;
 }
 

@@ -1,14 +1,13 @@
-// What is looked at, with its state in figures: also while all is well, so that one sees how near it is to not
-// being so.
+// Shows each health check with its figures, even when healthy, so that the user can see the margin.
 import type { ComponentChildren } from "preact";
 import type { Frame } from "../../../contract/resources/overview.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { hrefOf } from "../../state/route.js";
 
-/** Log time does not follow a clock that is further from the others. */
+/** Log time ignores a clock that differs from the others by more than this. */
 const CLOCK_MS = 60_000;
-/** As many entries behind are still under way. */
+/** A lag of fewer entries is normal. */
 const REDIS_BEHIND = 10_000;
 
 interface Check {

@@ -1,4 +1,4 @@
-// Whether the mesh is well: each reason why not, what it means and what to do, and below it what was looked at.
+// The health view. It lists each problem with its meaning and remedy, followed by the checks.
 import type { Frame } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { Copyable } from "../../pieces/copyable.js";
@@ -51,13 +51,12 @@ function Reason({ code, message }: Frame["health"]["reasons"][number]) {
   );
 }
 
-// What each finding about the mesh's health means, and what to do about it. The codes are those of the
-// gateway's health check.
+// The meaning and remedy of each health problem, keyed by the gateway's health codes.
 
 export interface Remedy {
   readonly means: string;
   readonly remedy: string;
-  /** For a terminal beside the mesh. */
+  /** A shell command to run on the mesh's machine. */
   readonly command?: string;
 }
 

@@ -1,4 +1,4 @@
-// The chosen node, link or external worker: what is known of it, and what can be done to it.
+// Details and actions for the selected node, link or external worker.
 import { useSignal } from "@preact/signals";
 import type { Frame, FrameLink, FrameNode } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
@@ -50,7 +50,7 @@ export function Chosen({ moment, id }: { readonly moment: Moment; readonly id: s
   );
 }
 
-// A link: each direction's state, and the ways to impair it on purpose.
+// Shows a link's state in each direction, with fault injection controls.
 
 const FAULTS = [
   { name: "Cut", rule: { cut: true } },
@@ -135,7 +135,7 @@ function Faults({ a, b }: { readonly a: string; readonly b: string }) {
   );
 }
 
-// A node: its standing in the mesh, and what can be done to it.
+// Shows a node's role and state, with its actions.
 
 const FROZEN_MS = 10_000;
 

@@ -1,12 +1,12 @@
-// A page of docs/concepts beside the living mesh: what an idea is, and something to try on it. Each is fetched
-// when it is opened.
+// Shows a page of docs/concepts alongside the live mesh. Each page explains an idea and suggests an experiment.
+// Pages load on demand.
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { useInSight } from "../../pieces/in-sight.js";
 import { reasonOf } from "../../state/calls.js";
 import { currentRoute, hrefOf, setParams } from "../../state/route.js";
 
-/** In the address, which page is open. */
+/** The URL parameter that names the open page. */
 export const LEARN = "learn";
 const FOLDER = "../../../../docs/concepts/";
 const PAGES = import.meta.glob<{ readonly default: string }>("../../../../docs/concepts/*.md");
@@ -37,13 +37,13 @@ export function Concept({ name }: { readonly name: string }) {
       <a class="close" href={hrefOf("mesh", currentRoute().id)}>
         Close<span class="unseen"> the page</span>
       </a>
-      {/* Made from the project's own pages when the dashboard is built (vite.config.ts). */}
+      {/* Generated from the project's own docs at build time (vite.config.ts). */}
       <div onClick={followInside} dangerouslySetInnerHTML={{ __html: html.value }} />
     </section>
   );
 }
 
-// A link to another page changes the page alone, not what is chosen or the moment that is looked at.
+// A link to another page preserves the selection and the displayed time.
 function followInside(event: MouseEvent): void {
   const link = event.target instanceof Element ? event.target.closest("a") : null;
   const page = link?.getAttribute("href")?.split(`${LEARN}=`)[1];

@@ -1,12 +1,12 @@
-// The log of each node side by side, at its newest end: what it received, has on disk, knows to be committed
-// and has applied; below, how far Redis is.
+// Compares the tail of each node's log: received, on disk, committed and applied. The last row shows Redis's
+// position.
 import type { Frame, FrameNode } from "../../../contract/resources/overview.js";
 import { Figure } from "../../pieces/figure.js";
 import { hrefOf } from "../../state/route.js";
 import { shownNodes } from "./places.js";
 import { Explained } from "./story.js";
 
-/** The least number of entries that are shown, and by how much more it grows where a node is behind. */
+/** The minimum number of entries shown, and the factor by which that grows when a node lags. */
 const LEAST_SHOWN = 32;
 const GROWTH = 4;
 
@@ -93,7 +93,7 @@ function Bar({ log, newest, shown }: BarProps) {
   );
 }
 
-// Grows in steps, so that the scale does not change with each entry. A node that is away does not set it.
+// Grows in steps, so that the scale does not change with each entry. Inactive nodes are ignored.
 function entriesShown({ nodes, redis }: Frame, newest: number): number {
   const reached = nodes.filter(({ state }) => state === "active").map(({ log }) => log.applied);
   const behind = newest - Math.min(newest, ...reached, redis.appliedIndex ?? newest);

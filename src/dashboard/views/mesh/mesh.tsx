@@ -1,4 +1,4 @@
-// The mesh at one moment: its nodes and links, their logs, and what happened until then.
+// The mesh view: nodes, links, logs and the events up to the displayed moment.
 import type { Moment } from "../../state/history.js";
 import { currentRoute } from "../../state/route.js";
 import { externalWorkersOf } from "../workers/external.js";

@@ -1,4 +1,4 @@
-// Where nodes stand in the ring, and which links are drawn between them.
+// Lays out the nodes in the ring and pairs up their links.
 import type { Frame, FrameLink, FrameNode } from "../../../contract/resources/overview.js";
 
 /** In percent of the ring's width and height. */
@@ -7,10 +7,10 @@ export interface Place {
   readonly y: number;
 }
 
-/** More would be a wall of names: the rest are learners, and in the list of workers. */
+/** More nodes would be unreadable. The rest are learners, which appear in the workers view. */
 const MAX_SHOWN = 24;
 
-/** The nodes of the ring, voters before learners where there are too many. */
+/** The nodes in the ring. If there are too many, voters take precedence over learners. */
 export function shownNodes({ nodes }: Frame): readonly FrameNode[] {
   if (nodes.length <= MAX_SHOWN) return nodes;
   const voters = nodes.filter(({ role }) => role !== "learner");
@@ -18,14 +18,14 @@ export function shownNodes({ nodes }: Frame): readonly FrameNode[] {
   return [...voters, ...learners].slice(0, MAX_SHOWN);
 }
 
-/** Clockwise from the top, in the order of the nodes: nobody moves when the leader changes. */
+/** Places nodes clockwise from the top in list order, so that none moves when the leader changes. */
 export function placesOf(nodes: readonly FrameNode[]): ReadonlyMap<string, Place> {
-  // Two stand side by side.
+  // Two nodes are placed side by side.
   const startAt = nodes.length === 2 ? Math.PI : -Math.PI / 2;
   const angles = nodes.map((_, at) => startAt + (2 * Math.PI * at) / nodes.length);
   const heights = angles.map(Math.sin);
   const [top, bottom] = [Math.min(...heights), Math.max(...heights)];
-  // A ring of three is not as high as it is wide: it fills the height all the same.
+  // Stretch to the full height, because a ring of three is wider than it is tall.
   const heightOf = (height: number): number =>
     bottom - top < 0.1 ? 50 : 24 + (52 * (height - top)) / (bottom - top);
   return new Map(
@@ -57,7 +57,7 @@ export function linksOf(frame: Frame): readonly Link[] {
   return links;
 }
 
-/** What is wrong with one direction, in a few characters: "cut", "200 ms late, loses 20%". */
+/** Briefly describes the fault in one direction: "cut", "200 ms delay, loses 20%". */
 export function troubleOf({ state, impaired }: FrameLink): string | null {
   if (impaired !== null) return impairmentText(impaired);
   return state === "down" ? "down" : null;

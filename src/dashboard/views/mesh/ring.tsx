@@ -1,5 +1,5 @@
-// The nodes as a ring: roles, links and what travels on them. Lines are SVG, everything with words is HTML, so
-// that text keeps its size on every screen. Nodes and links are links of the page: Enter opens them.
+// Draws the nodes as a ring with their roles, links and traffic. Lines are SVG and text is HTML, so that text
+// keeps its size on every screen. Nodes and links are anchors, so Enter opens them.
 import type { Frame, FrameNode, Happening } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
@@ -8,12 +8,12 @@ import { hrefOf } from "../../state/route.js";
 import { WorkerLoad } from "./attached-workers.js";
 import { type Link, linksOf, type Place, placesOf, shownNodes, troubleOf } from "./places.js";
 
-/** Delays of links that are well are shown up to so many nodes. */
+/** Healthy links show their round-trip time only up to this many nodes. */
 const MAX_LABELLED = 6;
 
 export interface RingProps {
   readonly moment: Moment;
-  /** A node's id, or that of a link: "n1~n2". */
+  /** A node ID, or a link ID such as "n1~n2". */
   readonly chosen: string | null;
 }
 
@@ -82,7 +82,7 @@ export function Ring({ moment, chosen }: RingProps) {
   );
 }
 
-/** The id of a link in the address. */
+/** A link's ID in the URL. */
 const nameOf = ({ a, b }: Link): string => `${a}~${b}`;
 
 interface LinkLinesProps {
@@ -91,7 +91,7 @@ interface LinkLinesProps {
   readonly isChosen: boolean;
 }
 
-// Each half stands for what the node at its end sends.
+// Each half of the line shows the direction sent by the node at its end.
 function LinkLines({ link, places, isChosen }: LinkLinesProps) {
   const [from, to] = [places.get(link.a), places.get(link.b)];
   if (from === undefined || to === undefined) return null;
@@ -218,19 +218,21 @@ function RingNode({ node, frame, place, isChosen }: RingNodeProps) {
 const leaseOf = ({ leaseLeftMs }: FrameNode): string =>
   leaseLeftMs === null || leaseLeftMs <= 0 ? "no lease · " : "";
 
-// Who said something to whom in the happening that was stepped to.
+// Arrows for the messages of the selected event.
 
 export interface Arrow {
   readonly from: string;
   readonly to: string;
-  /** A vote that was not given. */
+  /** Set for a rejected vote. */
   readonly isRejected: boolean;
 }
 
-/** How long a happening stays drawn while time is played. */
+/** How long an event stays visible during playback. */
 const DRAWN_MS = 400;
 
-/** Of the happening at the moment that is looked at; none live, where the links themselves tell. */
+/**
+ * The arrows of the event at the displayed moment. The live view has none, because the links show the traffic.
+ */
 function arrowsOf({ frame, happenings, nowMs, isPast }: Moment): readonly Arrow[] {
   const happening = happenings.at(-1);
   if (!isPast || happening === undefined || happening.atMs < nowMs - DRAWN_MS) return [];
@@ -260,10 +262,10 @@ function spoken({ kind, nodeId, facts }: Happening, voters: readonly string[]): 
   }
 }
 
-// Entries on their way from the leader: a dot for each that arrived at a follower, and a flow where there are
-// too many to be told apart.
+// Animates entries from the leader: a dot for each one that reached a follower, or a continuous flow at high
+// rates.
 
-/** Per second; above, dots would say no more than a flow. */
+/** Above this many entries per second, individual dots are indistinguishable. */
 const MAX_TOLD_APART = 12;
 
 export interface TravellingProps {
@@ -279,7 +281,7 @@ function Travelling({ moment, places }: TravellingProps) {
   return nodes.map(({ id, state, log }) => {
     const to = places.get(id);
     if (to === undefined || id === leaderId || state !== "active") return null;
-    // With a new key, the dot sets out again.
+    // A new key restarts the dot's animation.
     return (
       <span
         key={isFlow ? id : `${id} ${log.last}`}

@@ -1,4 +1,4 @@
-// What happened, in sentences, the newest first; each leads to its moment and to what explains it.
+// The event list, newest first. Each event links to its moment and to an explanation.
 import type { Happening } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { formatClock } from "../../pieces/age.js";
@@ -7,7 +7,7 @@ import { lookAt } from "../../state/playback.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { hasPage, LEARN } from "./concept.js";
 
-/** Older ones are reached by stepping back. */
+/** Step back in time to see older events. */
 const MAX_SHOWN = 60;
 
 export function Story({ moment }: { readonly moment: Moment }) {
@@ -50,7 +50,7 @@ interface ExplainedProps {
   readonly section?: string | null;
 }
 
-/** A link to the page that explains it. */
+/** A link to the page that explains the concept. */
 export function Explained({ concept, section = null }: ExplainedProps) {
   const words = [concept?.replaceAll(/(?<!pre)-/g, " "), section].filter(Boolean).join(", ");
   if (words === "") return null;
@@ -65,18 +65,18 @@ export function Explained({ concept, section = null }: ExplainedProps) {
   );
 }
 
-// What happens again and again is told once: a node that is cut off asks for votes every few seconds.
+// Collapses repeated events. For example, a partitioned node requests votes every few seconds.
 
 export interface Told {
   readonly happening: Happening;
-  /** How often it happened since something else did. */
+  /** How often it occurred since the last different kind of event. */
   readonly times: number;
 }
 
-/** These come in rounds; anything else ends a round. */
+/** These events repeat in rounds. Any other event ends a round. */
 const REPEATED: ReadonlySet<string> = new Set(["pre-vote", "vote", "lease-lost", "lease-gained"]);
 
-/** The newest first, at most `max` of them. */
+/** Returns at most `max` events, newest first. */
 function folded(happenings: readonly Happening[], max: number): readonly Told[] {
   const told: Told[] = [];
   let round = new Map<string, number>();

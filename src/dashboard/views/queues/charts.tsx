@@ -1,4 +1,4 @@
-// The last hour of all tasks, of a queue or of a type, as charts.
+// Charts of the last hour, for all tasks, a queue or a type.
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
 import type { Moment } from "../../state/history.js";
 import { Chart, type ChartProps, type Line } from "../../pieces/chart.js";
@@ -18,7 +18,7 @@ interface ChartOf {
   readonly scale: Scale;
   readonly isRate?: true;
   readonly lines: (series: SeriesJson) => readonly Line[];
-  /** Redis counts it by queue alone. */
+  /** Redis counts this only per queue. */
   readonly isUnknownOfTypes?: true;
 }
 
@@ -73,7 +73,7 @@ function quantileLines({ p50, p95, p99 }: SeriesJson["waitingMs"], tone: string)
 /** The time axis needs two steps. */
 const LEAST_STEPS = 2;
 
-/** Skips the time before anything was known, so that the first seconds of a mesh fill the charts. */
+/** Skips leading steps without data, so that the first seconds of a mesh fill the charts. */
 function firstShown({ series, steps, stepMs }: ScopeHistory, rangeMs: number): number {
   const known =
     series?.running.findIndex(

@@ -1,4 +1,4 @@
-// What is set for a queue: how many of its tasks run at a time, how quickly they start, its share and its retention.
+// Shows and edits a queue's concurrency, rate limit, weight and retention.
 import { useSignal } from "@preact/signals";
 import { durationText, retentionText } from "../../../contract/option-text.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
@@ -189,7 +189,7 @@ function Field({ label, name, value, hint, step = "1", min = step }: FieldProps)
         name={name}
         min={min}
         step={step}
-        // The list is told anew while somebody types.
+        // Uncontrolled, because the list refreshes while the user types.
         defaultValue={value === null ? "" : String(value)}
         placeholder={hint}
       />
@@ -201,7 +201,7 @@ async function saveLimits(fields: FormData, queue: QueueJson): Promise<void> {
   await call("PUT", `queues/${encodeURIComponent(queue.name)}`, limitsOf(fields, queue));
 }
 
-/** The body of `PUT /queues/{name}`; `burst` has no field and stays as long as the rate does. */
+/** Builds the body of `PUT /queues/{name}`. `burst` has no field, and is kept if the rate is unchanged. */
 function limitsOf(fields: FormData, { rate, perKey, retention: stored }: QueueJson): object {
   const numberOf = (name: string): number | null => {
     const text = fields.get(name);
@@ -224,7 +224,7 @@ function limitsOf(fields: FormData, { rate, perKey, retention: stored }: QueueJs
     deadCount: numberOf("deadCount"),
   };
   return {
-    // Omitting it keeps it, and lets a mesh below version 4 accept the other limits.
+    // Omitting an unchanged retention keeps it, and lets a mesh below version 4 accept the other limits.
     retention: retentionText(retention) === retentionText(stored) ? undefined : retention,
     concurrency: numberOf("concurrency"),
     rate: rateOf("rate", rate),

@@ -1,4 +1,4 @@
-// The queues, each with its tasks now and how quickly they come and go.
+// The table of queues, with their current counts and throughput.
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
 import type { Moment } from "../../state/history.js";

@@ -1,4 +1,4 @@
-// A queue as the gateway's calls show it, and pausing and resuming it.
+// Lists, pauses and resumes queues through the gateway.
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
@@ -6,10 +6,10 @@ import { formatNumber } from "../../pieces/figure.js";
 import { useResponse } from "../../state/responses.js";
 import { call } from "../../state/calls.js";
 
-/** As many as one answer of the gateway has. */
+/** The gateway's maximum page size. */
 export const MOST = 1_000;
 
-/** The first thousand queues by name; undefined until they are known. */
+/** The first thousand queues by name. Undefined until loaded. */
 export function useQueues(): {
   readonly queues: readonly QueueJson[] | undefined;
   readonly hasMore: boolean;
@@ -19,7 +19,7 @@ export function useQueues(): {
   return { queues: data?.queues, hasMore: (data?.nextCursor ?? null) !== null, problem };
 }
 
-/** Pausing asks first; how it went is told. */
+/** Asks for confirmation before pausing, and reports the outcome. */
 export async function pauseOrResume({ name, paused, counts }: QueueJson): Promise<void> {
   const path = `queues/${encodeURIComponent(name)}`;
   if (paused) {

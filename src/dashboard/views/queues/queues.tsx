@@ -1,4 +1,4 @@
-// Queues and types of task: how each does now, its last hour, and what is set for it.
+// The queues view: the current state, last hour and settings of each queue or task type.
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
 import type { Moment } from "../../state/history.js";
 import { formatSpan } from "../../pieces/age.js";
@@ -76,7 +76,7 @@ function ChosenQueue({ name, moment }: { readonly name: string; readonly moment:
   return <QueueControls key={name} queue={queue} moment={moment} />;
 }
 
-// The types of task that were submitted or run within the last hour, and how each does now.
+// The table of task types submitted or run within the last hour, with their current figures.
 
 interface Row {
   readonly type: string;

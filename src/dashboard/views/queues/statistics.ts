@@ -1,12 +1,12 @@
-// How tasks fared over the last hour, as `GET /statistics` tells it (docs/reference/http-api.md).
+// Fetches the task statistics of the last hour from `GET /statistics` (docs/reference/http-api.md).
 import type { SeriesJson, StatisticsJson } from "../../../contract/resources/statistics.js";
 import type { Moment } from "../../state/history.js";
 import { type ResponseOptions, useResponse } from "../../state/responses.js";
 
-/** One value for each step, the oldest first; null where nothing is known. */
+/** One value per step, oldest first. Null if unknown. */
 export type Values = readonly (number | null)[];
 
-/** What charts are of: all tasks, those of a queue, or those of a type. */
+/** The subject of the charts: all tasks, a queue or a type. */
 export type Scope =
   | { readonly kind: "all" }
   | { readonly kind: "queue"; readonly name: string }
@@ -16,7 +16,7 @@ const RECENT: ResponseOptions = { pauseMs: 2_000 };
 const HOUR: ResponseOptions = { ...RECENT, coversPast: true };
 
 export interface ScopeHistory {
-  /** Null where nothing was counted under this name within the hour. */
+  /** Null if there is no data for this name within the hour. */
   readonly series: SeriesJson | null;
   readonly fromMs: number;
   readonly stepMs: number;
@@ -26,13 +26,13 @@ export interface ScopeHistory {
   readonly toMs: number;
 }
 
-/** The steps before the moment; undefined until it is known, with why it is not. */
+/** The history up to the displayed moment. Undefined until loaded, with `problem` set on failure. */
 export function useHistory(
   scope: Scope,
   moment: Moment,
   step: "1s" | "10s",
 ): { readonly history: ScopeHistory | undefined; readonly problem: string | null } {
-  // `all` is in each answer. Naming any one queue leaves out all others.
+  // Every response includes `all`. Naming one queue omits the others.
   const query = scope.kind === "all" ? { queue: "default" } : { [scope.kind]: scope.name };
   const path = `statistics?current=true&step=${step}&${new URLSearchParams(query).toString()}`;
   const { data, problem } = useResponse<StatisticsJson>(path, HOUR);
@@ -47,13 +47,13 @@ export function useHistory(
   return { history: { series, fromMs, stepMs, steps, toMs }, problem };
 }
 
-/** The last half minute of each queue and type, at the moment that is looked at. */
+/** The last 30 s of each queue and type, at the displayed moment. */
 export function useRecent(): Pick<StatisticsJson, "queues" | "types"> {
   const { data } = useResponse<StatisticsJson>("statistics?window=30s&current=true", RECENT);
   return data ?? { queues: {}, types: {} };
 }
 
-/** The newest value that is known. */
+/** The latest non-null value. */
 export function newest(values: Values | undefined): number | null {
   return values?.findLast((value) => value !== null) ?? null;
 }

@@ -1,4 +1,4 @@
-// One schedule: what it submits and when, and running, pausing, changing and deleting it.
+// Shows a schedule's task and timing, with actions to run, pause, edit and delete it.
 import { useSignal } from "@preact/signals";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import { exactDuration } from "../../../contract/input/duration.js";

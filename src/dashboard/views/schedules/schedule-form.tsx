@@ -1,4 +1,4 @@
-// Makes a schedule or changes one; shows while it is written when it will come true.
+// The form that creates or edits a schedule, with a live preview of its next runs.
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
@@ -17,10 +17,10 @@ import {
 import { parseFormJson } from "../form-json.js";
 
 export interface ScheduleFormProps {
-  /** The one to change; a new one without it. */
+  /** The schedule to edit. Omit it to create one. */
   readonly schedule?: ScheduleJson;
   readonly nowMs: number;
-  /** Saved under a name, or let be. */
+  /** Called with the saved name, or null if cancelled. */
   readonly onEnd: (name: string | null) => void;
 }
 
@@ -164,7 +164,7 @@ function textOf(fields: FormData, name: string): string {
   return typeof value === "string" ? value.trim() : "";
 }
 
-/** @throws Error where a new schedule would put another one away */
+/** @throws Error if a new schedule would overwrite an existing one */
 async function rejectTaken(name: string): Promise<void> {
   const path = `schedules/${encodeURIComponent(name)}`;
   const isTaken = await call("GET", path).then(
@@ -174,7 +174,7 @@ async function rejectTaken(name: string): Promise<void> {
   if (isTaken) throw new Error(`The schedule “${name}” already exists. Select it to edit it.`);
 }
 
-/** @throws Error that names what is wrong with the text */
+/** @throws Error that describes the invalid text */
 function templateFrom(text: string): Template {
   try {
     return parseFormJson("task", text) as Template;

@@ -1,13 +1,13 @@
-// A schedule as the gateway's calls show it, and what they change.
+// Gateway calls that change or run a schedule.
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { call } from "../../state/calls.js";
 import type { TimingSettings } from "./timing-fields.js";
 
-/** What a schedule submits; what is not set is null. */
+/** The task that a schedule submits. Unset fields are null. */
 export type Template = Readonly<Record<string, unknown>> & { readonly type: string };
 
-/** What `PUT /schedules/{name}` takes. */
+/** The request body of `PUT /schedules/{name}`. */
 export type ScheduleSettings = TimingSettings & {
   readonly misfire: ScheduleJson["misfire"];
   /** Omit it to keep an operator's pause. */
@@ -27,7 +27,7 @@ export function setPaused(name: string, paused: boolean): Promise<ScheduleJson> 
   return call("POST", `${pathOf(name)}/${paused ? "pause" : "resume"}`);
 }
 
-/** That of the tasks that it submits; undefined where it is the default one. */
+/** The queue of the schedule's tasks. Undefined for the default queue. */
 export function queueOf({ task }: Pick<ScheduleSettings, "task">): string | undefined {
   const { queue } = task;
   return typeof queue === "string" ? queue : undefined;
@@ -38,12 +38,15 @@ export function deleteSchedule(name: string): Promise<ScheduleJson> {
   return call("DELETE", pathOf(name));
 }
 
-/** Submits the task of a schedule once, apart from its occurrences. @throws CallFailed */
+/**
+ * Submits the schedule's task once, without affecting its occurrences.
+ * @throws CallFailed
+ */
 export function runNow(name: string): Promise<TaskJson> {
   return call("POST", `${pathOf(name)}/run`);
 }
 
-/** Of settings: `data` may be null. */
+/** Removes unset options. `data` is kept, because null is valid data. */
 export function withoutNulls(task: Template): Readonly<Record<string, unknown>> {
   const set = Object.entries(task).filter(([name, value]) => name === "data" || value !== null);
   return Object.fromEntries(set);

@@ -1,4 +1,4 @@
-// Schedules: the list, one of them, or the form that makes one.
+// The schedules view: the list, the selected schedule, and the form for a new one.
 import type { SchedulePage } from "../../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import { exactDuration } from "../../../contract/input/duration.js";
@@ -15,7 +15,7 @@ import { OneSchedule } from "./one-schedule.js";
 import { ScheduleForm } from "./schedule-form.js";
 import "./schedules.css";
 
-/** As many as one answer of the gateway has. */
+/** The gateway's maximum page size. */
 const MOST = 1_000;
 
 export function Schedules({ moment }: { readonly moment: Moment }) {

@@ -1,4 +1,4 @@
-// The attempts of a task, the last one first: why each ran where it did, and the whole error where it failed.
+// Lists a task's attempts, newest first, with the reason for each placement and the full error of each failure.
 import type { FrameWorker } from "../../../contract/resources/overview.js";
 import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";

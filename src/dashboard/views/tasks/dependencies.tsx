@@ -1,4 +1,4 @@
-// What a task waits for, and what that waits for, as a tree.
+// Shows a task's dependencies as a tree.
 import { useSignal } from "@preact/signals";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { Copyable } from "../../pieces/copyable.js";
@@ -7,7 +7,7 @@ import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { Part } from "./part.js";
 
-/** Opened by themselves: each task in the tree is a call to the gateway. */
+/** Levels expanded automatically. Each task in the tree costs a gateway call. */
 const OPEN_LEVELS = 3;
 const SHOWN = 10;
 const SELDOM = { pauseMs: 3_000 };
@@ -38,7 +38,7 @@ export function Dependencies({ task }: { readonly task: TaskJson }) {
 
 interface BranchProps {
   readonly ids: readonly string[];
-  /** 1 for what the task itself waits for. */
+  /** 1 for direct dependencies. */
   readonly level: number;
 }
 

@@ -1,5 +1,5 @@
-// What narrows the list down. Everything that is chosen stands in the address, the text in the search field of
-// the navigation as well.
+// The task list's filters. All of them are stored in the URL, including the text of the navigation's search
+// field.
 import { useSignal } from "@preact/signals";
 import type { Frame } from "../../../contract/resources/overview.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
@@ -15,7 +15,7 @@ import type { Order } from "./task-search.js";
 import { useTypes } from "./types.js";
 
 const STATES = ["scheduled", "pending", "running", "completed", "dead", "cancelled"] as const;
-/** Queues that can be chosen from the list; any other by its address. */
+/** The queues offered in the dropdown. Any other can be set in the URL. */
 const QUEUES = "queues?limit=200";
 
 const KEY_TITLES = {
@@ -34,7 +34,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
   const queues = useResponse<QueuePage>(QUEUES, {
     pauseMs: 10_000,
   }).data;
-  // On a phone the list would be below the end of the screen.
+  // Collapsed by default, because on a phone the filters would push the list off the screen.
   const isOpen = useSignal(
     Object.keys(filter).some((name) => !["status", "q", "group", "parent"].includes(name)),
   );
@@ -105,7 +105,7 @@ function KeyFilter({ name }: { readonly name: keyof typeof KEY_TITLES }) {
   );
 }
 
-/** The states, each with how many tasks are in it; several may be chosen. */
+/** Toggle buttons for the states, with their task counts. Several can be selected. */
 function States({ frame: { counts } }: { readonly frame: Frame }) {
   const chosen = chosenFilter().status?.split(",") ?? [];
   const toggle = (state: string): void => {
@@ -141,7 +141,7 @@ interface ChoiceProps {
 
 function Choice({ name, title, options, notes }: ChoiceProps) {
   const chosen = chosenFilter()[name] ?? "";
-  // An address may name what is not there any more, or several with commas between them.
+  // The URL may name an option that no longer exists, or a comma-separated list.
   const all = chosen === "" || options.includes(chosen) ? options : [chosen, ...options];
   return (
     <label>
@@ -158,7 +158,7 @@ function Choice({ name, title, options, notes }: ChoiceProps) {
   );
 }
 
-/** What was searched for, and what the group of a link is: both are chosen elsewhere. */
+/** Shows the filters that are set elsewhere: search text, parent and error group. */
 function TextFound() {
   const { q, group, parent } = chosenFilter();
   return (
@@ -186,7 +186,7 @@ function choose(name: string, value: string): void {
   setParams({ [name]: value.trim() === "" ? null : value.trim() });
 }
 
-// The filters of the list as they stand in the address, which are those of `GET /tasks`.
+// The filter parameters in the URL, which match those of `GET /tasks`.
 
 const NAMES = [
   "status",
@@ -202,7 +202,7 @@ const NAMES = [
   "parent",
 ] as const;
 
-/** What the address narrows the list down to. */
+/** The filter in the URL. */
 export function chosenFilter(): TaskFilter {
   const { params } = currentRoute();
   return Object.fromEntries(
@@ -214,7 +214,7 @@ export function chosenFilter(): TaskFilter {
   );
 }
 
-/** Parameters that lift every filter. */
+/** Parameters that clear every filter. */
 export const NO_FILTER: Readonly<Record<string, null>> = Object.fromEntries(
   NAMES.map((name) => [name, null]),
 );
@@ -225,7 +225,7 @@ export function chosenOrder(): Order {
   return currentRoute().params["order"] === "oldest" ? "oldest" : "newest";
 }
 
-// When a task was submitted: of late, or between two times.
+// Filters by submission time: a recent span, or a custom range.
 
 const SPANS = [
   { title: "last 5 minutes", ms: 300_000 },
@@ -271,7 +271,7 @@ function TimeFilter() {
 interface TimeProps {
   readonly name: "from" | "to";
   readonly title: string;
-  /** ISO 8601, as in the address. */
+  /** ISO 8601, as in the URL. */
   readonly value: string | undefined;
 }
 
@@ -294,7 +294,7 @@ function Time({ name, title, value }: TimeProps) {
   );
 }
 
-/** As the field of the browser takes it: in the reader's time zone, without naming that. */
+/** Formats for a `datetime-local` input: local time without a zone. */
 function localTime(iso: string | undefined): string {
   const atMs = Date.parse(iso ?? "");
   if (Number.isNaN(atMs)) return "";

@@ -1,4 +1,4 @@
-// One task: why it stands where it does, its story, and everything that is known of it.
+// The task page: why the task is in its state, its history and all its details.
 import { errorLines } from "../../../contract/error-text.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
@@ -104,9 +104,9 @@ function NoTask({ id, problem, isPast }: NoTaskProps) {
   );
 }
 
-// What the handlers of a task wrote with `ctx.log`, the oldest line first.
+// The lines that a task's handlers wrote with `ctx.log`, oldest first.
 
-/** @param path of the call; its answer holds all lines that are kept */
+/** @param path the gateway path, whose response holds all retained lines */
 function TaskLog({ path }: { readonly path: string }) {
   const lines = useResponse<TaskLogJson>(path).data?.lines ?? [];
   if (lines.length === 0) return null;
@@ -130,7 +130,7 @@ function TaskLog({ path }: { readonly path: string }) {
   );
 }
 
-// How a task was submitted.
+// Shows the options that a task was submitted with.
 
 export interface SettingsProps {
   readonly task: TaskJson;
@@ -176,7 +176,7 @@ function Settings({ task, traceId }: SettingsProps) {
   );
 }
 
-/** A key that other tasks can have links to those tasks. */
+/** A key that other tasks can share links to those tasks. */
 function Keys({ task }: { readonly task: TaskJson }) {
   const { queue, type, concurrencyKey, uniqueKey, keyScope, debounce } = task;
   const scope = keyScope === undefined ? {} : { [keyScope]: task[keyScope] };

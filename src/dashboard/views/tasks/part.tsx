@@ -1,4 +1,4 @@
-// A part of what is known of a task, under a heading of its own.
+// A titled section of the task page.
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { formatNumber } from "../../pieces/figure.js";
@@ -17,9 +17,9 @@ export function Part({ title, children }: PartProps) {
   );
 }
 
-// A JSON value to be read, and to be copied whole.
+// Shows a JSON value for reading and copying.
 
-/** Shown at first: data may have a million characters. */
+/** Initial display limit, because data can have a million characters. */
 const FIRST_CHARS = 4_000;
 
 export function JsonText({ value }: { readonly value: unknown }) {
@@ -28,7 +28,7 @@ export function JsonText({ value }: { readonly value: unknown }) {
   const isCut = text.length > FIRST_CHARS && !isWhole.value;
   return (
     <>
-      {/* A region that scrolls is reached by keyboard. */}
+      {/* A scrollable region must be reachable by keyboard. */}
       <pre class="json" tabIndex={0}>
         {isCut ? text.slice(0, FIRST_CHARS) : text}
       </pre>

@@ -1,11 +1,11 @@
-// What can be done with the selected tasks, or with all that the filters find.
+// Bulk actions for the selected tasks, or for all that match the filters.
 import type { Signal } from "@preact/signals";
 import type { TaskJson, TaskStatusWord } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
 import { changeMany, type ManyAction, manyProgress } from "../../pieces/change-many.js";
 import { formatNumber } from "../../pieces/figure.js";
 
-/** Ids, or all that the filters find, loaded or not. */
+/** Task IDs, or all tasks that match the filters, including those not loaded. */
 export type Selection = ReadonlySet<string> | "all";
 
 const UNFINISHED: readonly TaskStatusWord[] = ["scheduled", "pending", "running", "failed"];
@@ -14,7 +14,7 @@ const ACTIONS: readonly {
   readonly action: ManyAction;
   readonly title: string;
   readonly descendants?: true;
-  /** States of the tasks that it can change. */
+  /** The statuses that the action applies to. */
   readonly of: readonly TaskStatusWord[];
 }[] = [
   { action: "retry", title: "Retry", of: ["dead", "cancelled"] },
@@ -85,7 +85,7 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
   );
 }
 
-/** Whether there may be one among the selected that is in one of these states. */
+/** Whether any selected task may be in one of these states. */
 function canBe(
   states: readonly TaskStatusWord[],
   chosen: Selection,
@@ -94,7 +94,7 @@ function canBe(
 ): boolean {
   if (chosen !== "all") {
     const among = rows.filter(({ id }) => chosen.has(id));
-    // Some that are not in the list any more may be in any state.
+    // Selected tasks that have left the list may be in any state.
     return among.length < chosen.size || among.some(({ status }) => states.includes(status));
   }
   const asked = filter.status?.split(",") ?? [];
