@@ -1,4 +1,4 @@
-// Tasks that the mesh submits automatically, by a cron expression or an interval.
+// The client API for schedules, which submit tasks on a cron expression or an interval.
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import { present } from "../../rpc/calls/responses.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
@@ -184,7 +184,7 @@ export class Schedules<Types extends TaskTypes> {
   ): Promise<SyncResult> {
     requireText("owner", owner);
     holdTo({ takeOver: FLAG, ...CALL_RULES }, { takeOver, ...options });
-    // A Map has no entries as an object, and would delete every schedule.
+    // Object.entries of a Map is empty, which would delete every schedule.
     if (!isObject(schedules) || Symbol.iterator in schedules) {
       throw invalidField("schedules", "must be a plain object of schedules by name");
     }

@@ -1,4 +1,5 @@
-// What an application shows to a mesh: a certificate, a token, or both. What that takes is loaded where it is used.
+// Builds an application's credentials from a certificate, a token or both. The required modules are loaded on
+// demand.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { CertificatePlace } from "../../security/tls/application-certificate.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
@@ -29,7 +30,7 @@ export interface Proofs {
   readonly insecure?: boolean | undefined;
 }
 
-/** What they must be is said where they are read. */
+/** These options are validated by the code that reads them. */
 const ANY: Rule = [() => true, ""];
 export const PROOF_RULES = { tls: ANY, token: ANY, insecure: FLAG };
 
@@ -40,7 +41,7 @@ export interface Secured {
   readonly channel: ChannelCredentials | undefined;
   /** For calls to a gateway. */
   readonly fetch: () => Promise<Fetch>;
-  /** Looks at the files no more. */
+  /** Stops watching the files. */
   close(): void;
 }
 

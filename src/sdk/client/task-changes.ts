@@ -1,4 +1,4 @@
-// Changes of tasks as they happen, each once and in order, whichever node goes away meanwhile.
+// Streams task changes, once each and in order, even across node failures.
 import { textOrNull } from "../../contract/resources/fields.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/calls/task-watch.js";

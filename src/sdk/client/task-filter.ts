@@ -1,4 +1,4 @@
-// Which tasks a listing is asked for: by state, type, queue, node, time and text.
+// Task filters for listings: by state, type, queue, node, time and text.
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { statusByName } from "../../contract/resources/task.js";
 import { type TaskFilter as WireFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
@@ -71,7 +71,10 @@ const RULES: Rules<TaskFilter> = {
   order: [isOneOf(ORDERS), 'must be "newest" or "oldest"'],
 };
 
-/** On the wire. @throws RefusedError "invalid_field" */
+/**
+ * Converts a filter to its wire format.
+ * @throws RefusedError "invalid_field"
+ */
 export function selectionOf(given: TaskFilter): {
   readonly filter: WireFilter;
   readonly order: TaskOrder;
@@ -101,7 +104,8 @@ export function selectionOf(given: TaskFilter): {
 }
 
 /**
- * For calls in which an ignored selector would pick the wrong tasks: a missing value is usually a bug.
+ * Rejects empty selectors, for calls in which ignoring one would pick the wrong tasks. A missing value is
+ * usually a bug.
  * @throws RefusedError "invalid_field"
  */
 export function requireSelectors(filter: object): void {

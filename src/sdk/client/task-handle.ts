@@ -1,4 +1,4 @@
-// A reference to a submitted task, and waiting for that task to finish.
+// A handle to a submitted task, which can wait for the task to finish.
 import type { Difference } from "../../contract/resources/duplicates.js";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
@@ -8,7 +8,6 @@ import { isEnd } from "../../contract/resources/task.js";
 import { AWAIT_MS, POLL_MS } from "./fixed-limits.js";
 import type { CallOptions, OpenCall } from "./open-calls.js";
 
-// What a submission is answered with: the task's id, and a way to its result.
 
 /** Waits for the result of a task. */
 export type AwaitResult<Result> = (options: CallOptions) => Promise<Result>;
@@ -43,14 +42,13 @@ export class TaskHandle<Result = unknown> {
   }
 }
 
-// Waits for the end of a task for as long as its caller does, whichever nodes go away meanwhile.
 
-/** Where the nodes allow no wait of this length, they are asked now and then. */
+/** If the nodes do not allow a wait this long, the client polls instead. */
 const LEAST_WAIT_MS = 1_000;
 
 /**
- * The task once it has ended. A mesh that cannot answer at the moment is asked again.
- * @throws MeshRefusal "not_found" and others that time does not mend; the reason of the signal
+ * Waits for a task to finish and returns it. Retries across node failures and other temporary errors.
+ * @throws MeshRefusal "not_found" or another permanent error, or the reason of the signal
  */
 export async function endOf(
   mesh: Pick<MeshClient, "get">,
@@ -68,7 +66,7 @@ export async function endOf(
       if (!(error instanceof MeshRefusal)) throw error;
       const { field, httpStatus } = error.problem;
       if (field === "wait") {
-        // Longer than `limits.waitMs` of the nodes.
+        // The wait exceeds the nodes' `limits.waitMs`.
         waitMs = waitMs > LEAST_WAIT_MS ? Math.floor(waitMs / 2) : 0;
         continue;
       }

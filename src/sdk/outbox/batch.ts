@@ -1,4 +1,5 @@
-// Submits a batch of rows in order, and decides what becomes of each.
+// Submits a batch of rows in order and decides the outcome of each. A line is a sequence of rows that must stay
+// in order.
 import { DEFAULT_QUEUE } from "../../contract/input/identifiers.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { RefusedError } from "../../rpc/calls/client-errors.js";
@@ -20,7 +21,7 @@ export type RelayMesh = Pick<MeshCalls, "submitAll" | "call" | "get">;
 interface Item {
   readonly row: Row;
   readonly request: SubmitTaskRequest;
-  /** The row may not pass an earlier row in one of these. */
+  /** The row must not overtake an earlier row in any of these lines. */
   lines: readonly string[];
 }
 
@@ -55,7 +56,7 @@ export class Batch {
   }
 
   /**
-   * The mesh accepts or rejects the items of a call independently, so a later item could pass one that
+   * The mesh accepts or rejects the items of a call independently, so a later item could overtake one that
    * fails temporarily. Each round therefore sends at most one row of each line.
    */
   async submit(table: Pick<BatchTransaction, "blockers">): Promise<void> {
@@ -178,7 +179,10 @@ function holdsOf({ lines, row }: Item): readonly string[] {
   return [...lines, row.id];
 }
 
-/** Whether the failure says nothing about the row. An error that may be specific to it must not stall the others. */
+/**
+ * Whether the failure is unrelated to the row. An error that may be specific to one row must not stall the
+ * others.
+ */
 function isTemporary(error: unknown): boolean {
   if (!(error instanceof MeshRefusal)) return true;
   const { code } = error.problem;

@@ -9,7 +9,9 @@ const QUERY_MS = 30_000;
 const CLOSE_MS = 1_000;
 const UNDEFINED_TABLE = "42P01";
 
-/** The driver takes anything else for a database name, and reads part of an unescaped password as the host. */
+/**
+ * The driver treats any other string as a database name, and reads part of an unescaped password as the host.
+ */
 const DATABASE_URL = /^postgres(ql)?:\/\/[^/?#]*(\/[^@?#]*)?(\?[^@#]*)?$/;
 const URL_RULE =
   "must look like postgresql://user:password@host:5432/database; percent-encode /, ?, # and @ in each part";
@@ -60,7 +62,7 @@ export class Database {
     }
   }
 
-  /** The statements of one query share a transaction, so the lock keeps concurrent deploys apart. */
+  /** The statements of one query share a transaction, so the lock serializes concurrent deploys. */
   async createTable(): Promise<void> {
     const lock = `SELECT pg_advisory_xact_lock(${LOCKS.init}, 0);\n`;
     await this.withConnection((client) => client.query(lock + OUTBOX_SQL));

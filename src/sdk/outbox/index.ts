@@ -1,4 +1,4 @@
-// What the package exports as `taskmesh/outbox`.
+// The `taskmesh/outbox` entry point.
 export {
   createOutbox,
   fromDrizzle,

@@ -1,4 +1,4 @@
-// The relay's loop: it moves committed rows to the mesh, and outlasts outages of both.
+// The relay loop, which moves committed rows from PostgreSQL to the mesh and survives outages of either.
 import type { Client } from "pg";
 import type { WorkerLog } from "../worker/worker-options.js";
 import { Batch, type RelayMesh } from "./batch.js";
@@ -10,7 +10,7 @@ import { BatchTransaction, readBacklog, type Row, type RowStatus } from "./table
 export const POLL_MS = { min: 1, default: 250, max: 60_000 } as const;
 /** How long a call looks for a leader before the relay lets another relay try. */
 export const MESH_RETRY_MS = 5_000;
-/** Not every commit notifies, so polls follow any activity closely and then slow down. */
+/** Not every commit notifies, so polling is fast after any activity and then backs off. */
 const FIRST_POLL_MS = 5;
 const POLL_GROWTH = 3;
 const RETRY_MS = { min: 100, max: 2_000 } as const;

@@ -1,4 +1,4 @@
-// Turns a row into a submission that stays one task however often it is sent.
+// Converts a row to an idempotent submission.
 import { parseInstant } from "../../contract/input/date-time.js";
 import { isUlid } from "../../contract/input/identifiers.js";
 import type { SubmitOptions } from "../../contract/task-types/index.js";

@@ -36,7 +36,7 @@ export type Verdict =
   | { readonly status: "relayed" }
   | { readonly status: "waiting" | "rejected"; readonly error: string };
 
-/** What the outbox holds. */
+/** Size and lag of the outbox. */
 export interface Backlog {
   /** The age of the oldest row that is not rejected, or 0. */
   readonly lagSeconds: number;

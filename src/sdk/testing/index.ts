@@ -1,4 +1,4 @@
-// What the package exports as `taskmesh/testing`.
+// The `taskmesh/testing` entry point.
 export { startTestMesh, type TestMesh, type TestMeshOptions } from "./test-mesh.js";
 export {
   fakeContext,

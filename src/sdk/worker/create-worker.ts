@@ -1,5 +1,5 @@
-// A worker in the application's own process: its handlers run in the thread that made it, and a thread beside
-// it speaks to the mesh.
+// Creates a worker in the application's process. Handlers run in the creating thread, and a separate connection
+// thread talks to the mesh.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
@@ -17,7 +17,7 @@ import {
 import { MeshLink } from "./mesh-link.js";
 import type { Capacity } from "./messages.js";
 
-/** Wait before a thread that has failed is replaced. */
+/** Delay before a failed thread is restarted. */
 const RESTART_MS = 1_000;
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 
@@ -250,7 +250,7 @@ class LaneWorker {
 
   async #stopBy(signal: NodeJS.Signals): Promise<void> {
     await this.stop();
-    // What the signal does by itself, now that the work is done.
+    // Re-raise the signal for its default action, now that the worker has stopped.
     if (process.listenerCount(signal) === 0) process.kill(process.pid, signal);
   }
 }

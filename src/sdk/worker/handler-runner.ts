@@ -28,7 +28,7 @@ export class HandlerRunner {
   /** Pending calls of `startNext`. Each has a slot reserved. */
   #scheduled = 0;
   #capacity: Capacity;
-  /** The leader may still count on slots that no longer exist. */
+  /** The leader may still assign tasks to slots that no longer exist. */
   #hasShrunk = false;
   #onIdle: (() => void) | undefined;
 

@@ -1,4 +1,4 @@
-// The handlers of an application, with the types and schemas that it has declared for its tasks.
+// Types an application's handlers and wraps them with the schemas declared for their tasks.
 import { checkValue } from "../../contract/task-types/standard-schema.js";
 import {
   type DataOf,
@@ -103,7 +103,7 @@ export interface FallbackHandler<Types extends TaskTypes> {
   >;
 }
 
-/** The handlers as they are run: data and result are held to the schemas of their types. */
+/** Wraps the handlers to validate data and results against the schemas of their types. */
 export function checkedHandlers<Types extends TaskTypes>(
   handlers: HandlersOf<Types>,
   tasks: Types | undefined,
@@ -152,13 +152,13 @@ function withSchemas(handler: Handler, type: TaskTypes[string] | undefined): Tas
   return async (task, context) => {
     const data = dataSchema === undefined ? task.data : await held("data", dataSchema, task.data);
     const result = await handler({ ...task, data }, context);
-    // Whoever waits for the result makes of it what the schema says.
+    // Only validate here. The client that reads the result applies the schema's transforms.
     if (resultSchema !== undefined) await held("result", resultSchema, result);
     return result;
   };
 }
 
-/** @throws NonRetryableError: another attempt has the same data */
+/** @throws NonRetryableError, because a retry would have the same data */
 async function held(
   name: string,
   schema: Parameters<typeof checkValue>[0],

@@ -1,4 +1,4 @@
-// What the package exports as `taskmesh/worker`.
+// The `taskmesh/worker` entry point.
 export { createWorker, type Worker } from "./create-worker.js";
 export {
   fakeContext,

@@ -1,4 +1,4 @@
-// The steps of a task in a unit test. Time is simulated, so waits take none.
+// An in-memory step store for unit tests. Time is simulated, so waits finish immediately.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { StepKind, StepStatus, type Suspension } from "../../gen/mesh/v1/steps.js";
 import type { NewStep, StepStore, StoredStep } from "../../worker/attempts/step-log.js";

@@ -1,4 +1,4 @@
-// The application's end of the thread that speaks to the mesh.
+// The application's handle on the connection thread, which talks to the mesh.
 import { createRequire } from "node:module";
 import { MessageChannel, type MessagePort, Worker as Thread } from "node:worker_threads";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
@@ -46,11 +46,11 @@ function threadModules(): unknown {
 }
 
 export interface MeshLinkListener {
-  /** The leader has the worker, under this id. */
+  /** The leader has registered the worker under this ID. */
   readonly attached: (workerId: string) => void;
-  /** The mesh takes no such worker. */
+  /** The mesh rejected the worker. */
   readonly refused: (message: string) => void;
-  /** The thread has ended by itself: what ran was told to stop. */
+  /** The thread exited unexpectedly. Running attempts have been aborted. */
   readonly failed: (error: unknown) => void;
   /** A run that this link started needs its task back, and the thread has exited. */
   readonly wokeLate: (run: SuspendedRun) => void;
@@ -97,7 +97,7 @@ export class MeshLink {
       eval: true,
       workerData: { modules: threadModules(), setting, port: port2 },
       transferList: [port2],
-      // Options of the application's own process, such as loaders, are nothing for it.
+      // Do not inherit the application's Node.js options, such as loaders.
       execArgv: [],
     });
     this.#runner = new HandlerRunner({
@@ -118,7 +118,10 @@ export class MeshLink {
     this.#thread.on("exit", (code) => this.#exited(failure ?? `exit code ${code}`));
   }
 
-  /** Lets what runs end within the grace; resolves once the mesh knows, and the thread is no more. */
+  /**
+   * Gives running attempts `graceMs` to finish. Resolves once the mesh has their outcomes and the thread has
+   * exited.
+   */
   async stop(graceMs: number): Promise<void> {
     if (!this.#stopping) this.#send([{ kind: "stop", graceMs }]);
     this.#stopping = true;

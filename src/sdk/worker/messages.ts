@@ -1,20 +1,20 @@
-// What the application's thread and the connection thread share: messages, settings and the lease.
+// Messages, settings and the lease shared by the application thread and the connection thread.
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "../../worker/protocol/messages.js";
 import { machineMs } from "../../worker/attempts/machine-clock.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
 
-// What an application's own thread, where the handlers run, and the thread that speaks to the mesh say to
-// each other, in batches. The words about attempts are those between a node and its handler host.
+// The threads exchange messages in batches. Messages about attempts are the same as between a node and its
+// handler host.
 
 export type ToApplication =
   | AttemptCommand
   | Ping
   | { readonly kind: "attached"; readonly workerId: string }
   | { readonly kind: "said"; readonly line: SaidLine }
-  /** The mesh takes no such worker. */
+  /** The mesh rejected the worker. */
   | { readonly kind: "refused"; readonly message: string }
-  /** Nothing runs any more, and the mesh knows it. */
+  /** No attempts are running, and the mesh has acknowledged that. */
   | { readonly kind: "stopped" };
 
 export type FromApplication =
@@ -35,7 +35,7 @@ export interface SaidLine {
   readonly fields: Readonly<Record<string, unknown>>;
 }
 
-/** What the thread is started with. */
+/** Initial settings of the connection thread. */
 export interface ThreadSetting extends Capacity {
   readonly place: MeshPlace;
   readonly proofs: Proofs;
@@ -54,8 +54,8 @@ export interface ThreadSetting extends Capacity {
   readonly cell: SharedArrayBuffer;
 }
 
-// Until when the worker's tasks are its own, where every thread of the process reads it at once: a thread that
-// was blocked, or frozen with the process, has yet to read the messages that took them away.
+// Holds the lease expiry in shared memory, so that every thread sees it immediately. A thread that was blocked
+// or frozen may not yet have read the messages that revoked its tasks.
 
 export class LeaseCell {
   readonly buffer: SharedArrayBuffer;
@@ -70,7 +70,7 @@ export class LeaseCell {
     return machineMs() < Number(Atomics.load(this.#untilMs, 0));
   }
 
-  /** @param leftMs how long the lease is still held; 0: no more */
+  /** @param leftMs remaining lease time, or 0 if the lease is lost */
   set(leftMs: number): void {
     Atomics.store(this.#untilMs, 0, BigInt(Math.floor(machineMs() + leftMs)));
   }

@@ -1,4 +1,4 @@
-// Runs a handler against steps in memory: it replays after each wait, as in a mesh, but waits take no time.
+// Runs a handler against in-memory steps. It replays after each wait, as in a mesh, but waits take no time.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { monotonicMs, setImmediate, startTimer } from "../../worker/attempts/real-time.js";
 import type { ReplayPlan } from "../../worker/attempts/replay.js";

@@ -12,7 +12,6 @@ import type { Proofs } from "../client/secured.js";
 import type { FallbackHandler, HandlersOf } from "./handlers.js";
 import type { SaidLine } from "./messages.js";
 
-// What an application says of its worker, with the defaults, and checked in one place.
 
 const DEFAULT_STOP_GRACE_MS = 10_000;
 
@@ -99,7 +98,7 @@ const OPTION_NAMES = Object.keys({
   log: true,
 } satisfies Record<keyof WorkerOptions, true>);
 
-/** @throws TypeError that names the option and what it must be */
+/** @throws TypeError naming the invalid option and its rule */
 export function resolveOptions<Types extends TaskTypes>(
   options: WorkerOptions<Types>,
 ): ResolvedOptions {
@@ -148,7 +147,7 @@ export function resolveOptions<Types extends TaskTypes>(
   };
 }
 
-/** What else can be wrong with it is found where the nodes are looked up, and `start` rejects with it. */
+/** Other errors are found during node lookup, and `start` rejects with them. */
 function placeOf({ nodes, gateway, registry }: MeshPlace): MeshPlace {
   const given = [nodes, gateway, registry].filter((way) => way !== undefined);
   requireOption(given.length < 2, "only one of nodes, gateway or registry is allowed");
@@ -183,10 +182,10 @@ function writeWarning({ level, message, fields }: SaidLine): void {
   process.stderr.write(`taskmesh worker: ${message}${more}${trace}\n`);
 }
 
-// Limits by type or by queue. To the leader each is a worker of its own, with its own slots: so it gives a process no
-// task that would have to wait there, and others can take it.
+// Each limit by type or by queue is a lane, which the leader sees as a separate worker with its own slots. The
+// leader therefore assigns no task that would wait in this process while others could run it.
 
-/** Each is a thread and a lease. */
+/** Each lane has its own thread and lease. */
 const MAX_LANES = 16;
 const DEFAULT_CONCURRENCY = 10;
 
@@ -206,10 +205,10 @@ export type Concurrency =
       readonly others?: undefined;
     };
 
-/** What shares slots. */
+/** A set of types and queues that share slots. */
 export interface Lane {
   readonly types: readonly string[];
-  /** None: all. */
+  /** Empty means all. */
   readonly queues: readonly string[];
   readonly slots: number;
   /** If it has the fallback handler: the types of the other lanes. */
@@ -217,8 +216,8 @@ export interface Lane {
 }
 
 /**
- * @param types that have a handler
- * @throws TypeError that names the option at fault
+ * @param types the types that have a handler
+ * @throws TypeError naming the invalid option
  */
 export function lanesOf(
   concurrency: Concurrency = DEFAULT_CONCURRENCY,

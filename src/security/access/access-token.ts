@@ -1,5 +1,6 @@
-// A token: 256 random bits behind a name by which it is found, and what is kept of it, which opens nothing. As
-// nobody guesses 256 bits, one round of HMAC does; a slow hash is for passwords, and would be paid by every call.
+// Creates and verifies access tokens. A token is a lookup ID plus 256 random bits, and its stored record grants
+// no access. One HMAC round suffices because 256 bits cannot be guessed. A slow password hash would add cost to
+// every call.
 import {
   createHmac,
   createPrivateKey,
@@ -14,18 +15,18 @@ import {
 const SECRET_BYTES = 32;
 const SALT_BYTES = 16;
 const ID_BYTES = 6;
-/** Its beginning is one that scanners for leaked secrets can look for. */
+/** The fixed prefix lets secret scanners detect leaked tokens. */
 const TOKEN = /^taskmesh_([0-9a-f]{12})_([A-Za-z0-9_-]{43})$/;
-/** Behind these stand the 32 bytes of an Ed25519 key (RFC 8410). */
+/** DER prefixes that precede the 32 bytes of an Ed25519 key (RFC 8410). */
 const PRIVATE_KEY_HEAD = Buffer.from("302e020100300506032b657004220420", "hex");
 const PUBLIC_KEY_HEAD = Buffer.from("302a300506032b6570032100", "hex");
 
-/** What is kept of a token; all but the id in base64url. */
+/** The stored form of a token. All fields except the ID are base64url. */
 export interface TokenRecord {
   readonly id: string;
   readonly salt: string;
   readonly hash: string;
-  /** Checks the sessions that were begun with the token: whoever reads it can begin none. */
+  /** Public key that verifies the token's sessions. It cannot create one. */
   readonly sessionKey: string;
 }
 
@@ -45,12 +46,12 @@ export function newToken(): NewToken {
   return { token: `taskmesh_${id}_${secret}`, record: { id, salt, hash, sessionKey } };
 }
 
-/** The name by which a token is found; undefined of what is no token. */
+/** Returns a token's ID, or undefined if the text is not a valid token. */
 export function tokenIdOf(token: string): string | undefined {
   return TOKEN.exec(token)?.[1];
 }
 
-/** Whether it is the token of which this was kept, told in constant time. */
+/** Whether a token matches a stored record, compared in constant time. */
 export function isTokenOf(token: string, { id, salt, hash }: TokenRecord): boolean {
   const [, shownId, secret = ""] = TOKEN.exec(token) ?? [];
   const kept = Buffer.from(hash, "base64url");
@@ -59,8 +60,8 @@ export function isTokenOf(token: string, { id, salt, hash }: TokenRecord): boole
 }
 
 /**
- * Stands for a token in a browser until its time is up. Every gateway can check it, none has to remember it, and it
- * ends with its token.
+ * Creates a browser session for a token. Any gateway can verify it without storing state. It ends when it
+ * expires or its token does.
  * @param untilMs milliseconds since the epoch
  */
 export function sessionFor(token: string, untilMs: number): string {
@@ -70,18 +71,18 @@ export function sessionFor(token: string, untilMs: number): string {
 }
 
 export interface Session {
-  /** Of its token. */
+  /** The ID of its token. */
   readonly id: string;
   readonly untilMs: number;
 }
 
-/** What a session says of itself, which is to be checked; undefined of what is none. */
+/** Parses a session without verifying it. Undefined if it is malformed. */
 export function parseSession(text: string): Session | undefined {
   const [, id, untilMs] = /^([0-9a-f]{12})\.(\d{1,15})\.[A-Za-z0-9_-]{86}$/.exec(text) ?? [];
   return id === undefined ? undefined : { id, untilMs: Number(untilMs) };
 }
 
-/** Whether it was begun with the token of which this was kept; not whether its time is up. */
+/** Whether a session was signed with the token of this record. Does not check expiry. */
 export function isSessionOf(text: string, { id, sessionKey }: TokenRecord): boolean {
   const end = text.lastIndexOf(".");
   if (parseSession(text)?.id !== id) return false;

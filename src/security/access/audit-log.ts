@@ -1,41 +1,41 @@
-// Who has changed what: a file of JSON lines of its own, one for each call that changes something or was refused to.
-// It has a bound: a full file makes way for the next one, and the oldest goes.
-import { closeSync, mkdirSync, openSync, renameSync, rmSync, statSync } from "node:fs";
+// Writes the audit log, with one JSON line for each mutating call, including rejected ones. Full files are
+// rotated and the oldest is deleted.
+import { closeSync, mkdirSync, openSync, renameSync, statSync } from "node:fs";
 import path from "node:path";
 import { type Logger, pino, stdTimeFunctions } from "pino";
 import { AccessError } from "./secret-files.js";
 import type { Right } from "./grants.js";
 
-/** What waits for a slow disk; past it lines are lost, and that is told. */
+/** Maximum bytes buffered for a slow disk. Further lines are dropped with a warning. */
 const MAX_WAITING_BYTES = 16 * 1_048_576;
 const TELL_LOSS_MS = 60_000;
 const MAX_TEXT_LENGTH = 512;
 
 export interface AuditedCall {
-  /** That of the token, or whom a certificate names. */
+  /** The name of the token, or the identity in the certificate. */
   readonly who: string;
   /** Such as `POST /tasks` or `mesh.v1.TaskService/CancelTask`. */
   readonly call: string;
-  /** What it is about: a path, an id or a name; "" where that is all in `call`. */
+  /** The path, ID or name that the call affects. Empty if `call` already identifies it. */
   readonly target: string;
   /** Address of the caller. */
   readonly from: string;
-  /** Status of the answer, by HTTP or gRPC. */
+  /** HTTP or gRPC status of the response. */
   readonly outcome: string;
 }
 
 export interface AuditLogOptions {
   readonly folder: string;
-  /** Of the process, which alone writes the file. */
+  /** Name of the process, which is the file's only writer. */
   readonly name: string;
-  /** Of one file. */
+  /** Maximum size of one file. */
   readonly maxBytes: number;
-  /** Files that are kept, the one that is written included. */
+  /** Number of files to keep, including the current one. */
   readonly files: number;
   readonly log: { warn(message: string): void };
 }
 
-/** Whether calls by this right are written down. */
+/** Whether calls that require this right are audited. */
 export function isAudited(right: Right): boolean {
   return right === "submit" || right === "operate" || right === "admin";
 }
@@ -46,18 +46,18 @@ export class AuditLog {
   readonly #destination: ReturnType<typeof pino.destination>;
   readonly #lines: Logger;
   #sizeBytes: number;
-  /** Until then lines go to the file of before. */
+  /** While true, lines still go to the previous file. */
   #isOpening = false;
   #lossToldMs = Number.NEGATIVE_INFINITY;
 
-  /** @throws AccessError where the file cannot be written */
+  /** @throws AccessError if the file cannot be written */
   constructor(options: AuditLogOptions) {
     const { folder, name } = options;
     this.#options = options;
     this.#file = path.join(folder, `${name}.jsonl`);
     try {
       mkdirSync(folder, { recursive: true, mode: 0o700 });
-      // Opened at once, so that one that cannot be written is found at the start.
+      // Open the file now, to detect an unwritable one at startup.
       closeSync(openSync(this.#file, "a", 0o600));
       this.#sizeBytes = statSync(this.#file).size;
     } catch (error) {
@@ -86,7 +86,7 @@ export class AuditLog {
     this.#lines.info({ who: cut(who), target: cut(target), ...rest });
   }
 
-  /** Writes what waits, and ends. */
+  /** Flushes buffered lines and closes the file. */
   close(): void {
     this.#destination.end();
   }
@@ -102,7 +102,7 @@ export class AuditLog {
     this.#destination.write(line);
   }
 
-  /** `gateway.jsonl` becomes `gateway.jsonl.1`, that `.2`, and so on. */
+  /** Renames `gateway.jsonl` to `gateway.jsonl.1`, that to `.2`, and so on. */
   #rotate(): void {
     try {
       for (let at = this.#options.files - 1; at > 0; at -= 1) {
@@ -126,8 +126,7 @@ export class AuditLog {
 }
 
 /**
- * At the end of the process what waits is written, which throws until the file is open: that would stand in the place
- * of why a process does not start.
+ * Disables the flush on exit until the file is open. It would throw and hide the reason for a startup failure.
  */
 function letExitEarly(destination: ReturnType<typeof pino.destination>): void {
   const flush = destination.flushSync.bind(destination);

@@ -1,5 +1,5 @@
-// Who calls, by all that he shows: a token where there are tokens, else a certificate. And whose call it is that a
-// gateway hands on: it says so, and is believed as one of the mesh's own processes.
+// Authenticates callers by token if tokens are configured, otherwise by certificate. A gateway that forwards a
+// call names its client, and is trusted as a mesh process.
 import { type Grant, grantsFault, ROLES } from "./grants.js";
 import type { KnownTokens } from "./known-tokens.js";
 import { type GrantedPrincipal, type Principal, reachBy } from "./principal.js";
@@ -8,16 +8,17 @@ const BEARER = /^bearer +([^\s,]+) *$/i;
 const MAX_NAME_LENGTH = 256;
 const MAX_GRANTS = 100;
 
-/** The token in a header, or the metadata, `authorization`. */
+/** Extracts the bearer token from an `authorization` header or metadata value. */
 export function bearerIn(authorization: string | undefined): string | undefined {
   return authorization === undefined ? undefined : BEARER.exec(authorization)?.[1];
 }
 
 /**
- * @param certified whom the certificate of the connection stands for
- * @param authorization the header, or the metadata, of that name
- * @param tokens undefined where certificates alone count
- * @param address from which he calls: wrong tokens of one are bounded. Default: he was let in before, and is looked at again
+ * @param certified the principal of the connection's certificate
+ * @param authorization the `authorization` header or metadata value
+ * @param tokens undefined if only certificates are used
+ * @param address the caller's address, used to rate-limit invalid tokens. Omit it to recheck a caller that was
+ *   already admitted.
  */
 export function callerBy(
   certified: Principal,
@@ -33,20 +34,20 @@ export function callerBy(
     }
     return { kind: "stranger", reason: 'authorization must be "Bearer" and a token' };
   }
-  // That of a client lets its holder connect; what he may do, his token says.
+  // A client certificate only permits the connection. The client's token determines its rights.
   const isOwn = certified.kind === "certified" && certified.identity.role !== "client";
   return isOwn
     ? certified
     : { kind: "stranger", reason: "authentication required: no token was provided" };
 }
 
-/** What a gateway says of the caller whose call it hands on. What nodes say to one another is never handed on. */
+/** Encodes the caller that a gateway forwards a call for. The mesh role is never forwarded. */
 export function callerText({ name, grants }: GrantedPrincipal): string {
   const handedOn = grants.map((grant) => (grant.role === "mesh" ? { role: "admin" } : grant));
   return encodeURIComponent(JSON.stringify({ name, grants: handedOn }));
 }
 
-/** Undefined where it says nothing that could be believed. */
+/** Returns undefined if the text is not a valid caller. */
 export function parseCaller(text: string): GrantedPrincipal | undefined {
   try {
     const { name, grants } = JSON.parse(decodeURIComponent(text)) as Record<string, unknown>;
@@ -60,7 +61,7 @@ export function parseCaller(text: string): GrantedPrincipal | undefined {
   }
 }
 
-/** Whether he is believed where he says whose call he hands on. */
+/** Whether the principal is trusted to make calls on behalf of others. */
 export function mayNameCallers(principal: Principal): boolean {
   const isGateway = principal.kind === "certified" && principal.identity.role === "gateway";
   return isGateway || reachBy(principal, "mesh") !== undefined;

@@ -1,8 +1,8 @@
-// Who is at the other end of a TLS connection that was let in without regard to its certificate.
+// Identifies the peer of a TLS connection that was accepted regardless of its certificate.
 import { TLSSocket } from "node:tls";
 import { type Principal, principalOf } from "./principal.js";
 
-/** @param mesh that is called */
+/** @param mesh name of the mesh being called */
 export function callerAt(socket: unknown, mesh: string): Principal {
   if (!(socket instanceof TLSSocket)) return principalOf(undefined, mesh);
   const shown = socket.getPeerX509Certificate();

@@ -1,5 +1,5 @@
-// What a caller was granted: roles, each for all queues or for some. A call takes a right; what of the mesh its
-// caller reaches by that right follows from here alone.
+// Defines grants, which are roles for all queues or for some. Each call requires a right, and the grants alone
+// determine which queues that right covers.
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { Right } from "../../contract/operations.js";
@@ -17,7 +17,7 @@ export interface Grant {
   readonly queues?: readonly string[] | undefined;
 }
 
-/** Queues that a caller reaches: all, or those. */
+/** The queues that a caller may access. */
 export type Reach = "all" | ReadonlySet<string>;
 
 const BY_ROLE: Readonly<Record<Role, readonly Right[]>> = {
@@ -28,13 +28,16 @@ const BY_ROLE: Readonly<Record<Role, readonly Right[]>> = {
   mesh: ["find", "read", "submit", "operate", "admin", "mesh"],
 };
 
-/** Stands in the place of data and results that are not for the caller: JSON text. `payloadHidden` tells it from a real one. */
+/**
+ * JSON placeholder for data and results that the caller may not see. `payloadHidden` distinguishes it from a
+ * real value.
+ */
 export const HIDDEN_PAYLOAD = '"(hidden)"';
 
-/** Of one caller, as lists of tasks are searched for so many queues at most. */
+/** Maximum queues per caller, because a task search accepts at most this many. */
 export const MAX_GRANTED_QUEUES = SEARCH_LIMITS.values;
 
-/** The queues that the grants open to a right; undefined where they do not give it. */
+/** The queues for which the grants give a right. Undefined if they do not give it. */
 export function reachOf(grants: readonly Grant[], right: Right): Reach | undefined {
   const giving = grants.filter(({ role }) => BY_ROLE[role].includes(right));
   if (giving.length === 0) return undefined;
@@ -43,7 +46,7 @@ export function reachOf(grants: readonly Grant[], right: Right): Reach | undefin
   return new Set(queues.flatMap((names) => names ?? []));
 }
 
-/** Why these cannot be granted, as a phrase that follows their name; undefined where they can. */
+/** Returns why the grants are invalid, as a phrase that follows their name. Undefined if they are valid. */
 export function grantsFault(grants: readonly Grant[]): string | undefined {
   if (grants.length === 0) return "must grant at least one role";
   for (const { role, queues } of grants) {
@@ -60,7 +63,7 @@ export function grantsFault(grants: readonly Grant[]): string | undefined {
   return `lists ${all.size} queues: the maximum is ${MAX_GRANTED_QUEUES}`;
 }
 
-/** Reads `submit` or `submit:mail,reports`; undefined where that names no role. */
+/** Parses `submit` or `submit:mail,reports`. Undefined if the role is unknown. */
 export function parseGrant(text: string): Grant | undefined {
   const [name = "", ...rest] = text.split(":");
   const role = ROLES.find((one) => one === name);
@@ -68,7 +71,7 @@ export function parseGrant(text: string): Grant | undefined {
   return rest.length === 0 ? { role } : { role, queues: rest.join(":").split(",") };
 }
 
-/** As `parseGrant` reads it. */
+/** The inverse of `parseGrant`. */
 export function grantText({ role, queues }: Grant): string {
   return queues === undefined ? role : `${role}:${queues.join(",")}`;
 }

@@ -26,7 +26,7 @@ export const GRPC_RIGHTS: ReadonlyMap<string, Right> = new Map([
   ...Object.values(SERVICES).flatMap((service: Service) =>
     Object.entries(service).map(([name, { path }]) => [path, RPCS[name as RpcName].right] as const),
   ),
-  // It is given the data of tasks, and says what came of them.
+  // A worker receives task data and reports outcomes.
   ...rights(ExternalWorkerServiceService, { work: "operate" }),
   ...rights(PresenceServiceService, { hold: "operate", inquire: "mesh" }),
   ...rights(RaftServiceService, { exchange: "mesh" }),

@@ -1,4 +1,4 @@
-// Who shows a token, or a session that was begun with one.
+// Resolves tokens and their sessions to principals.
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import { isSessionOf, isTokenOf, parseSession, sessionFor, tokenIdOf } from "./access-token.js";
 import type { GrantedPrincipal, Principal } from "./principal.js";
@@ -7,10 +7,13 @@ import { type KeptToken, readTokenFile } from "./token-file.js";
 import { type FileLog, WatchedFile } from "./secret-files.js";
 import { WrongTokens } from "./rate-limits.js";
 
-/** A signature takes a tenth of a millisecond to be checked, and a page sends many calls with the same one. */
+/**
+ * Verified credentials are cached because a signature check takes 0.1 ms and a page makes many calls with one
+ * session.
+ */
 const MAX_PROVEN = 10_000;
 
-/** Three parts in base64url, of which the first is JSON (RFC 7515). */
+/** Matches a JWT: three base64url parts, the first of which is JSON (RFC 7515). */
 const SIGNED = /^eyJ[\w-]+\.[\w-]+\.[\w-]+$/;
 
 interface KnownToken {
@@ -29,40 +32,40 @@ export interface BegunSession {
 
 export interface KnownTokensOptions {
   readonly file: string;
-  /** Where an identity provider's tokens count, too. */
+  /** Set if an identity provider's tokens are also accepted. */
   readonly signed?: SignedTokens | undefined;
   readonly log?: FileLog | undefined;
-  /** How often the file is looked at. Default: 5,000. */
+  /** Poll interval for the file. Default: 5,000. */
   readonly lookMs?: number | undefined;
 }
 
 export class KnownTokens {
   readonly #file: WatchedFile<ReadonlyMap<string, KnownToken>>;
-  /** Tokens and sessions that were found to be right, with the hash of the token that they were checked by. */
+  /** Verified tokens and sessions, each with the hash of the token that verified it. */
   readonly #proven = new OldestFirstMap<string, string>();
   readonly #wrong = new WrongTokens();
   readonly #signed: SignedTokens | undefined;
 
-  /** @throws AccessError where the file cannot be used */
+  /** @throws AccessError if the file cannot be used */
   constructor({ signed, ...options }: KnownTokensOptions) {
     this.#file = new WatchedFile({ ...options, read: knownIn });
     this.#signed = signed;
   }
 
-  /** What is wrong with the file; undefined while all is well. */
+  /** The current problem with the file, if any. */
   get trouble(): string | undefined {
     return this.#file.trouble;
   }
 
   /**
-   * To be called, and awaited where it returns something, before the holder of a token or of a session is asked for:
-   * keys of an identity provider may have to be fetched.
+   * Verifies a JWT, which may require fetching the identity provider's keys. Call it, and await any result,
+   * before resolving a token or session.
    */
   judge(shown: string | undefined): Promise<void> | undefined {
     return shown === undefined ? undefined : this.#signedLike(shown)?.judge(shown);
   }
 
-  /** The holder of a token, or a stranger. */
+  /** Returns the token's principal, or an unauthenticated one. */
   holderOf(token: string, nowMs = Date.now()): Principal {
     const signed = this.#signedLike(token);
     if (signed !== undefined) return signed.holderOf(token, nowMs);
@@ -73,7 +76,7 @@ export class KnownTokens {
     return known.expiresAtMs > nowMs ? known.principal : stranger(expired(known));
   }
 
-  /** Whoever a session was begun for, or a stranger. */
+  /** Returns the session's principal, or an unauthenticated one. */
   holderOfSession(text: string, nowMs = Date.now()): Principal {
     if (this.#signedLike(text) !== undefined) return this.holderOf(text, nowMs);
     const session = parseSession(text);
@@ -85,9 +88,9 @@ export class KnownTokens {
   }
 
   /**
-   * As `holderOf`, of what comes from outside: after too many wrong tokens from one address, guesses at the same one are not
-   * looked at. Those of an identity provider are: a signature is not guessed.
-   * @param address from which it comes, asked for where it counts
+   * Like `holderOf`, with rate limiting. After too many invalid tokens from one address, further guesses at the
+   * same token are not checked. JWTs are exempt because a signature cannot be guessed.
+   * @param address returns the caller's address, and is called only if needed
    */
   holderAt(address: () => string, token: string): Principal {
     if (this.#signedLike(token) !== undefined) return this.holderOf(token);
@@ -95,21 +98,21 @@ export class KnownTokens {
     return this.#judged(address, token, known, () => this.holderOf(token));
   }
 
-  /** As `holderOfSession`, with the bound of `holderAt`. */
+  /** Like `holderOfSession`, with the rate limit of `holderAt`. */
   holderOfSessionAt(address: () => string, text: string): Principal {
     const known = this.#file.current.get(parseSession(text)?.id ?? "");
-    // It has ended with its token, which a page is to be told, however often it asks.
+    // The session ended with its token. Always report that to the page, however often it asks.
     if (known === undefined) return this.holderOfSession(text);
     return this.#judged(address, text, known, () => this.holderOfSession(text));
   }
 
-  /** Begins a session for the holder of a token; undefined where it is none. */
+  /** Starts a session for a token. Undefined if the token is invalid. */
   begin(token: string, lastingMs: number, nowMs = Date.now()): BegunSession | undefined {
     const principal = this.holderOf(token, nowMs);
     if (principal.kind !== "granted") return undefined;
     const signed = this.#signedLike(token);
     if (signed !== undefined) {
-      // It ends by itself, and soon.
+      // A JWT is short-lived, so it serves as its own session.
       const untilMs = Math.min(nowMs + lastingMs, signed.endOf(token));
       return { text: token, principal, untilMs };
     }
@@ -118,12 +121,12 @@ export class KnownTokens {
     return { text: sessionFor(token, untilMs), principal, untilMs };
   }
 
-  /** Looks at the file now, and not at the next turn. */
+  /** Checks the file immediately. */
   look(): void {
     this.#file.look();
   }
 
-  /** Calls `listener` now and then: tokens may have been removed, or have expired. */
+  /** Calls `listener` periodically, because tokens may have been revoked or have expired. */
   onLook(listener: () => void): void {
     this.#file.onLook(listener);
   }
@@ -144,7 +147,7 @@ export class KnownTokens {
     const heldUp = this.#wrong.heldUp(shown);
     if (heldUp !== undefined) return heldUp;
     const principal = look();
-    // A right one may have expired.
+    // A correct token that has expired does not count as a guess.
     return this.#isProven(text, known) ? principal : (this.#wrong.count(shown) ?? principal);
   }
 

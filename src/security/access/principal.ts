@@ -1,27 +1,27 @@
-// Who calls, as far as that is proven, and what that may do. Both edges ask here, for every call: see
-// grpc-calls.ts and http-calls.ts for what each of them takes.
+// Defines authenticated callers and their rights. The gRPC and HTTP servers check every call here. See
+// grpc-calls.ts and http-calls.ts for the right that each call requires.
 import type { X509Certificate } from "node:crypto";
 import { type CertifiedIdentity, identityOf, identityWords, makingWords } from "../tls/identity.js";
 import { type Grant, type Reach, reachOf, type Right } from "./grants.js";
 
-/** Who has shown a token, or was named by a gateway. */
+/** A caller that presented a token, or that a gateway forwarded a call for. */
 export interface GrantedPrincipal {
   readonly kind: "granted";
-  /** That of the token. */
+  /** The token's name. */
   readonly name: string;
   readonly grants: readonly Grant[];
 }
 
 export type Principal =
-  /** Nothing is asked for: whoever can connect may do everything. */
+  /** Authentication is off. Anyone who can connect has full access. */
   | { readonly kind: "anybody" }
   | { readonly kind: "certified"; readonly identity: CertifiedIdentity }
   | GrantedPrincipal
-  /** Who has proven nothing that counts here; `reason` says what is missing. */
+  /** An unauthenticated caller. `reason` says what is missing. */
   | {
       readonly kind: "stranger";
       readonly reason: string;
-      /** Set where he has shown too many wrong tokens: milliseconds to wait. */
+      /** Milliseconds to wait. Set after too many invalid tokens. */
       readonly retryAfterMs?: number;
     };
 
@@ -35,21 +35,21 @@ export interface AccessRejection {
 
 export const ANYBODY: Principal = { kind: "anybody" };
 
-/** What the holder of a certificate may do, by its role. */
+/** The grants for each certificate role. */
 const BY_CERTIFICATE: Readonly<Record<CertifiedIdentity["role"], readonly Grant[]>> = {
   node: [{ role: "mesh" }],
   gateway: [{ role: "admin" }],
   client: [{ role: "admin" }],
 };
 
-/** Whoever is not known is told how a client gets a certificate. */
+/** An unknown caller is told how to get a client certificate. */
 const CLIENT = { role: "client", name: "client" } as const;
 
 /**
- * Whom a certificate stands for.
- * @param certificate that a trusted CA has issued; undefined where there is none
- * @param mesh that is called
- * @param doubt why one that was shown does not count
+ * Returns the principal for a certificate.
+ * @param certificate a certificate from a trusted CA, if any
+ * @param mesh name of the mesh being called
+ * @param doubt why a presented certificate is invalid
  */
 export function principalOf(
   certificate: Pick<X509Certificate, "subjectAltName"> | undefined,
@@ -76,7 +76,7 @@ function foreignWords(identity: CertifiedIdentity | undefined): string {
   return `the one provided belongs to ${identityWords(identity)}`;
 }
 
-/** The queues that somebody reaches by a right; undefined where he does not have it. */
+/** The queues for which a principal has a right. Undefined if it lacks the right. */
 export function reachBy(principal: Principal, right: Right): Reach | undefined {
   if (right === "public") return "all";
   switch (principal.kind) {
@@ -91,7 +91,7 @@ export function reachBy(principal: Principal, right: Right): Reach | undefined {
   }
 }
 
-/** Why somebody may not do what takes `right`; undefined where he may. */
+/** The rejection for a principal that lacks `right`. Undefined if it has the right. */
 export function rejectionOf(principal: Principal, right: Right): AccessRejection | undefined {
   if (reachBy(principal, right) !== undefined) return undefined;
   switch (principal.kind) {
@@ -117,7 +117,7 @@ function lacking({ name, grants }: GrantedPrincipal, right: Right): string {
   return `this call requires the role ${right}, but ${name} has ${roles}`;
 }
 
-/** Somebody in words, for people who read of it. */
+/** Formats a principal for display. */
 export function nameOf(principal: Principal): string {
   switch (principal.kind) {
     case "anybody":

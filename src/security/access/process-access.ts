@@ -1,4 +1,4 @@
-// What a node or a gateway shows to the nodes that it calls, and asks of those who call it.
+// Holds the credentials that a node or gateway presents to nodes, and its access control for incoming calls.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { Config } from "../../platform/config/schema.js";
 import type { CertificateWatch } from "../tls/certificate-watch.js";
@@ -11,37 +11,39 @@ import type { SignedTokens } from "./signed-tokens.js";
 import { readToken } from "./token-file.js";
 import { type FileLog, WatchedFile } from "./secret-files.js";
 
-/** What a process shows, and asks of its callers. */
 export interface AccessOptions {
-  /** Of the process: "gateway", or "node-n1". */
+  /** The process name, such as "gateway" or "node-n1". */
   readonly name: string;
   readonly config: Pick<Config, "access" | "tls">;
-  /** Undefined where there is no TLS. */
+  /** Undefined without TLS. */
   readonly certificates: CertificateWatch | undefined;
   readonly log: FileLog;
 }
 
-/** @throws AccessError where a file that the configuration names cannot be used */
+/** @throws AccessError if a configured file cannot be used */
 export async function openAccess(options: AccessOptions): Promise<ProcessAccess> {
   const { config, log } = options;
   const { jwt } = config.access;
   if (jwt === undefined) return new ProcessAccess(options, undefined);
-  // Loaded where it is used.
+  // Loaded on demand.
   const { SignedTokens } = await import("./signed-tokens.js");
   return new ProcessAccess(options, new SignedTokens(jwt, log));
 }
 
 export class ProcessAccess {
-  /** Undefined where callers have no tokens. */
+  /** Undefined if token authentication is off. */
   readonly tokens: KnownTokens | undefined;
   readonly rates: CallRates;
-  /** Undefined where nobody writes down who has changed what. */
+  /** Undefined if auditing is off. */
   readonly audit: AuditLog | undefined;
   readonly #ownToken: WatchedFile<string> | undefined;
   readonly #certificates: CertificateWatch | undefined;
   readonly #insecure: boolean;
 
-  /** @param signed where an identity provider's tokens count. @throws AccessError */
+  /**
+   * @param signed set if an identity provider's tokens are accepted
+   * @throws AccessError
+   */
   constructor(
     { name, config, certificates, log }: AccessOptions,
     signed: SignedTokens | undefined,
@@ -59,12 +61,12 @@ export class ProcessAccess {
       folder === undefined ? undefined : new AuditLog({ folder, name, maxBytes, files, log });
   }
 
-  /** What is wrong with the files; undefined while all is well. */
+  /** The current problem with the files, if any. */
   get trouble(): string | undefined {
     return this.tokens?.trouble ?? this.#ownToken?.trouble;
   }
 
-  /** For calls to nodes, new ones for each channel; undefined where there is nothing to show. */
+  /** Creates credentials for one channel to a node. Undefined if there are none to present. */
   channel(): ChannelCredentials | undefined {
     const secured = nodeChannel(this.#certificates);
     const own = this.#ownToken;
@@ -72,7 +74,7 @@ export class ProcessAccess {
     return withToken(secured, { token: () => own.current, insecure: this.#insecure });
   }
 
-  /** Looks at the files no more. */
+  /** Stops watching the files and closes the audit log. */
   close(): void {
     this.tokens?.close();
     this.#ownToken?.close();

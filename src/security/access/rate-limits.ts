@@ -2,51 +2,50 @@
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import { type Principal, reachBy } from "./principal.js";
 
-// So many at once, and then one each while: the generic cell rate algorithm, whose whole state of a caller is the time at
-// which his next one is due. Both are in milliseconds of one clock.
+// The generic cell rate algorithm (GCRA), which allows a burst and then a steady rate. A caller's only state is
+// the time when its next call is due. All times are in milliseconds on one clock.
 
 class Pace {
   readonly #apartMs: number;
   readonly #burstMs: number;
 
   /**
-   * @param apartMs between two that come steadily; 0: as many as they like
-   * @param burstMs of steady ones, which may come at once
+   * @param apartMs interval between calls at the steady rate, or 0 for no limit
+   * @param burstMs how much of the steady rate, in time, may be used in one burst
    */
   constructor(apartMs: number, burstMs: number) {
     this.#apartMs = apartMs;
     this.#burstMs = burstMs;
   }
 
-  /** In how many milliseconds the next one may come; 0 for now. */
+  /** Milliseconds until the next call is allowed, or 0 if it is allowed now. */
   waitMs(dueMs: number | undefined, nowMs: number): number {
     return Math.max(0, Math.ceil(this.after(dueMs, nowMs) - nowMs - this.#burstMs));
   }
 
-  /** When the next one is due after one that comes now. */
+  /** The next due time after a call made now. */
   after(dueMs: number | undefined, nowMs: number): number {
     return Math.max(dueMs ?? 0, nowMs) + this.#apartMs;
   }
 }
 
-// How many calls each caller may make: so many a second, and at once as many as in a second. Each process counts
-// for itself.
+// Limits each caller's calls per second, with a burst of one second's worth. Each process counts separately.
 
 const BURST_MS = 1_000;
 
 export class CallRates {
   readonly #pace: Pace;
-  /** When the next call of a caller is due, by the monotonic clock. */
+  /** When each caller's next call is due, on the monotonic clock. */
   readonly #dueMs = new WeakMap<Principal, number>();
 
-  /** @param perSecond undefined: as many as they like */
+  /** @param perSecond undefined for no limit */
   constructor(perSecond: number | undefined) {
     this.#pace = new Pace(perSecond === undefined ? 0 : 1_000 / perSecond, BURST_MS);
   }
 
-  /** Counts a call, unless it comes too early: then it returns in how many milliseconds it may come. */
+  /** Counts a call and returns 0, or returns the milliseconds to wait if it is over the limit. */
   take(caller: Principal, nowMs = performance.now()): number {
-    // Nodes and gateways speak for many.
+    // Nodes and gateways call on behalf of many clients.
     if (caller.kind !== "granted" || reachBy(caller, "mesh") !== undefined) return 0;
     const dueMs = this.#dueMs.get(caller);
     const waitMs = this.#pace.waitMs(dueMs, nowMs);
@@ -55,36 +54,36 @@ export class CallRates {
   }
 }
 
-// Bounds how many wrong tokens are looked at, by the address that they come from. Behind a proxy many callers have one
-// address: who shows a right token there must not pay for his neighbours. So a guess at one token is held up by guesses at the
-// same one alone, and a text that was right before is never held up.
+// Rate-limits invalid tokens by source address. Callers behind a proxy share an address, and one with a valid
+// token must not be blocked by the others. So a token check is delayed only by guesses at that same token, and
+// a previously verified token is never delayed.
 
-/** Steady ones are a second apart. */
+/** The burst size. The steady rate is one per second. */
 export const WRONG_AT_ONCE = 20;
 const APART_MS = 1_000;
 const PACE = new Pace(APART_MS, WRONG_AT_ONCE * APART_MS);
-/** Past it those that had a wrong one longest ago are forgotten. */
+/** Above this limit, the entries with the oldest failures are evicted. */
 const MAX_KEPT = 10_000;
-/** Groups of an IPv6 address that are the same for all that one customer has (a /64). */
+/** Number of IPv6 address groups that identify one customer's network (a /64). */
 const NETWORK_GROUPS = 4;
 
 export interface ShownToken {
-  /** IP address that it comes from. */
+  /** The source IP address. */
   readonly address: string;
-  /** That of the token that it claims to be; undefined where there is none with it, and nothing to be compared. */
+  /** The ID that the token claims. Undefined if no such token exists, so there is nothing to compare. */
   readonly id: string | undefined;
 }
 
 export class WrongTokens {
-  /** When the next one is due, by the monotonic clock: of an address, and of an address with the id of a token. */
+  /** Next due time on the monotonic clock, by address and by address plus token ID. */
   readonly #dueMs = new OldestFirstMap<string, number>();
 
-  /** What to answer in place of looking at it; undefined where it is to be looked at. */
+  /** Returns a rate-limited principal if the token must not be checked yet, otherwise undefined. */
   heldUp({ address, id }: ShownToken, nowMs = performance.now()): Principal | undefined {
     return id === undefined ? undefined : tooMany(this.#waitMs(keyOf(address, id), nowMs));
   }
 
-  /** It was wrong. What to answer in place of that, where there were too many. */
+  /** Records an invalid token. Returns a rate-limited principal if there were too many. */
   count({ address, id }: ShownToken, nowMs = performance.now()): Principal | undefined {
     if (id !== undefined) this.#count(keyOf(address, id), nowMs);
     const key = keyOf(address);
@@ -103,7 +102,10 @@ export class WrongTokens {
   }
 }
 
-/** What stands for the holder of an address: of IPv6 he has more than could be counted. */
+/**
+ * The rate limit key of an address. For IPv6 it is the network, because one client has too many addresses to
+ * count.
+ */
 export function networkOf(address: string): string {
   const plain = address.replace(/^::ffff:(?=[\d.]+$)/i, "");
   if (!plain.includes(":")) return plain;

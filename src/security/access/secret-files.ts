@@ -1,13 +1,13 @@
-// Files of tokens and keys: watched for changes and replaced atomically.
+// Watches token and key files for changes, and replaces them atomically.
 import { statSync, closeSync, fsyncSync, openSync, renameSync, rmSync, writeSync } from "node:fs";
 
-// A file that is read again whenever it changes. What cannot be used is told of and not taken: what there was
-// before stays in use, so that nobody is refused while the file is being replaced.
+// WatchedFile reloads a file whenever it changes. Invalid content is reported and the previous version stays in
+// use, so no caller is rejected while the file is being replaced.
 
-/** Secrets of Kubernetes are replaced by links, which the system's own watches miss. */
+/** Polls because Kubernetes replaces secrets through symlinks, which file system watches miss. */
 const LOOK_MS = 5_000;
 
-/** What this asks of a log; a pino logger is one. */
+/** The logging interface of this module. A pino logger satisfies it. */
 export interface FileLog {
   info(message: string): void;
   warn(message: string): void;
@@ -18,7 +18,7 @@ export interface WatchedFileOptions<T> {
   /** @throws AccessError */
   readonly read: (file: string) => T;
   readonly log?: FileLog | undefined;
-  /** How often the file is looked at. Default: 5,000. */
+  /** Poll interval. Default: 5,000. */
   readonly lookMs?: number | undefined;
 }
 
@@ -27,13 +27,16 @@ export class WatchedFile<T> {
   readonly #timer: NodeJS.Timeout;
   readonly #listeners = new Set<() => void>();
   #current: T;
-  /** Of the file when `current` was read. */
+  /** Fingerprint of the file when `current` was read. */
   #sign: string;
-  /** Why it was not taken at the last look: a file that is being written is half of one for a moment. */
+  /**
+   * The error from the last poll. It is reported only if it repeats, because the file may have been partly
+   * written.
+   */
   #doubt: string | undefined;
   #trouble: string | undefined;
 
-  /** @throws AccessError where the file cannot be used */
+  /** @throws AccessError if the file cannot be used */
   constructor(options: WatchedFileOptions<T>) {
     this.#options = options;
     this.#sign = signOf(options.file);
@@ -45,17 +48,17 @@ export class WatchedFile<T> {
     return this.#current;
   }
 
-  /** What somebody has to mend, in words; undefined while all is well. */
+  /** A problem that an operator must fix, if any. */
   get trouble(): string | undefined {
     return this.#trouble;
   }
 
-  /** Calls `listener` after each look, whether anything has changed or not: time has passed at any rate. */
+  /** Calls `listener` after each poll, even if nothing changed, so that it can check for expiry. */
   onLook(listener: () => void): void {
     this.#listeners.add(listener);
   }
 
-  /** Reads the file now where it has changed, and not at the next turn. */
+  /** Reloads the file immediately if it has changed. */
   look(): void {
     const { file, read, log } = this.#options;
     const sign = signOf(file);
@@ -81,7 +84,7 @@ export class WatchedFile<T> {
     for (const listener of this.#listeners) listener();
   }
 
-  /** Looks no more. */
+  /** Stops polling. */
   close(): void {
     clearInterval(this.#timer);
     this.#listeners.clear();
@@ -93,13 +96,12 @@ function signOf(file: string): string {
   return found === undefined ? "none" : `${found.ino} ${found.size} ${found.mtimeNs}`;
 }
 
-// Writes a file of secrets anew, so that whoever reads it meanwhile has either the old one or the new one.
 
 /**
- * Its owner alone may read the file. A second command that comes meanwhile is refused, as one of the two changes would be
- * lost.
- * @param content of the new file; called once nobody else can change it
- * @throws AccessError, and whatever `content` throws
+ * Replaces a file atomically with one that only its owner can read. A concurrent command is rejected, because
+ * one of the two changes would be lost.
+ * @param content returns the new content, and is called while the lock is held
+ * @throws AccessError, or whatever `content` throws
  */
 export function replaceFile(file: string, content: () => string): void {
   const next = `${file}.new`;
@@ -135,14 +137,13 @@ export function isMissing(file: string): boolean {
   }
 }
 
-/** Such as ENOENT. */
+/** The system error code, such as ENOENT. */
 export function codeOf(error: unknown): string {
   return error instanceof Error && "code" in error ? String(error.code) : String(error);
 }
 
-// What can be wrong with what access is decided by.
 
-/** Thrown where tokens or keys cannot be used; the message names the file and what to do. */
+/** Thrown if tokens or keys cannot be used. The message names the file and the remedy. */
 export class AccessError extends Error {
   override readonly name = "AccessError";
 

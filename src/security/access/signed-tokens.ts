@@ -1,5 +1,4 @@
-// Tokens of an identity provider (JWT, RFC 7519): who shows one is known by the keys of whoever signed it, and a claim
-// says what he may do.
+// Verifies an identity provider's tokens (JWT, RFC 7519) with its public keys, and derives roles from a claim.
 import {
   createLocalJWKSet,
   errors,
@@ -14,7 +13,7 @@ import type { Principal } from "./principal.js";
 import { AccessError, type FileLog, WatchedFile } from "./secret-files.js";
 import { readSmallFile } from "./token-file.js";
 
-/** Signed with a key that nobody else has: one that both sides know could sign for anybody. */
+/** Only asymmetric algorithms. Anyone who held a shared secret could sign for any caller. */
 const ALGORITHMS = [
   "ES256",
   "ES384",
@@ -26,21 +25,24 @@ const ALGORITHMS = [
   "PS512",
 ].concat(["RS256", "RS384", "RS512"]);
 const MAX_KEYS_BYTES = 1_048_576;
-/** By which the clocks of provider and node may differ. */
+/** Allowed clock skew between the provider and this node. */
 const CLOCK_TOLERANCE_S = 30;
-/** Past it those that were judged first are judged again when they come. */
+/** Above this limit, the oldest results are evicted and verified again on next use. */
 const MAX_JUDGED = 10_000;
-/** A refusal may be one of the moment: keys are fetched, and change. */
+/** Rejections are cached only briefly, because keys may be fetched or rotated. */
 const REJECTED_FOR_MS = 5_000;
 const MAX_NAME_LENGTH = 200;
-/** After this the keys of a provider's address are fetched again, and tokens judged by them. */
+/** Interval at which the provider's keys are refetched and cached tokens are verified again. */
 const FETCHED_KEYS_LAST_MS = 600_000;
 
 interface Judged {
   readonly principal: Principal;
-  /** When the token ends, milliseconds since the epoch; Infinity for one that was refused. */
+  /** When the token expires, in milliseconds since the epoch. Infinity for a rejected token. */
   readonly untilMs: number;
-  /** When it is judged again, by the monotonic clock: a wrong wall clock may be why it was refused. */
+  /**
+   * When to verify it again. Uses the monotonic clock, because a wrong wall clock may have caused the
+   * rejection.
+   */
   readonly againAtMs: number;
 }
 
@@ -54,7 +56,7 @@ export class SignedTokens {
   readonly #judged = new Map<string, Judged>();
   readonly #refetch: NodeJS.Timeout | undefined;
 
-  /** @throws AccessError where the file of keys cannot be used */
+  /** @throws AccessError if the key file cannot be used */
   constructor(
     settings: Settings,
     log: FileLog | undefined,
@@ -81,7 +83,7 @@ export class SignedTokens {
     }
   }
 
-  /** Undefined where the token was judged before and that still holds. */
+  /** Verifies a token and caches the result. Returns undefined if a valid result is already cached. */
   judge(token: string, nowMs = Date.now()): Promise<void> | undefined {
     if (holds(this.#judged.get(token), nowMs)) return undefined;
     return this.#verify(token).then((judged) => {
@@ -95,14 +97,14 @@ export class SignedTokens {
     });
   }
 
-  /** The holder of a token that was judged, or a stranger. */
+  /** Returns the principal of a token that `judge` has checked, or an unauthenticated one. */
   holderOf(token: string, nowMs = Date.now()): Principal {
     const judged = this.#judged.get(token);
     if (judged !== undefined && judged.untilMs > nowMs) return judged.principal;
     return stranger("has expired");
   }
 
-  /** Until when a token holds, milliseconds since the epoch. */
+  /** When a token expires, in milliseconds since the epoch. */
   endOf(token: string): number {
     return this.#judged.get(token)?.untilMs ?? 0;
   }
@@ -112,7 +114,7 @@ export class SignedTokens {
     this.#file?.close();
   }
 
-  /** A key that is gone opens nothing more, also for those who came before. */
+  /** Verifies cached tokens again, so that removing a key also revokes tokens accepted earlier. */
   async #judgeAnew(): Promise<void> {
     for (const [token, before] of this.#judged) {
       if (!holds(before, Date.now())) {
@@ -120,12 +122,12 @@ export class SignedTokens {
         continue;
       }
       const judged = await this.#verify(token);
-      // Where the keys cannot be had just now, what they said before holds.
+      // If the keys are temporarily unavailable, keep the previous result.
       if (judged !== undefined && this.#judged.has(token)) this.#judged.set(token, judged);
     }
   }
 
-  /** Undefined where the keys cannot be had. */
+  /** Undefined if the keys are unavailable. */
   async #verify(token: string): Promise<Judged | undefined> {
     const { issuer, audience } = this.#settings;
     try {
@@ -150,11 +152,11 @@ export class SignedTokens {
     const grants = this.#grantsIn(claim);
     const fault = grantsFault(grants);
     if (fault !== undefined) return stranger(`grants no role: its claim ${fault}`);
-    // So that nobody is taken for the holder of a token of that name.
+    // The prefix prevents confusion with a mesh token of the same name.
     return { kind: "granted", name: `jwt:${sub.slice(0, MAX_NAME_LENGTH)}`, grants };
   }
 
-  /** What the claim says is a role by itself, or stands for one by the configuration. */
+  /** Claim values are either roles, or are mapped to roles by the configuration. */
   #grantsIn(said: unknown): readonly Grant[] {
     const { roles } = this.#settings;
     const names = typeof said === "string" ? said.split(" ") : Array.isArray(said) ? said : [];
@@ -168,7 +170,7 @@ export class SignedTokens {
       names
         .flatMap((name) => (roles.length === 0 ? [String(name)] : (known.get(name) ?? [])))
         .flatMap((text) => parseGrant(text) ?? [])
-        // The mesh's own processes have certificates, or a token of the mesh.
+        // Mesh processes authenticate with certificates or a mesh token instead.
         .filter(({ role }) => role !== "mesh")
     );
   }
@@ -206,7 +208,7 @@ function refused(why: string): Judged {
   return { principal: stranger(why), untilMs: Infinity, againAtMs };
 }
 
-/** Whether what was found of a token is still to be gone by. */
+/** Whether a cached result is still valid. */
 function holds(judged: Judged | undefined, nowMs: number): boolean {
   return judged !== undefined && judged.untilMs > nowMs && judged.againAtMs > performance.now();
 }

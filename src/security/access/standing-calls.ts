@@ -1,5 +1,4 @@
-// Calls that go on for long, such as streams: each ends once its caller would not be let in any more, because his
-// token was removed or has expired.
+// Terminates long-running calls, such as streams, once the caller's token is revoked or expires.
 import type { KnownTokens } from "./known-tokens.js";
 
 interface StandingCall {
@@ -21,9 +20,9 @@ export class StandingCalls {
   }
 
   /**
-   * @param isLetIn asked now and then
-   * @param end called once, where it is not
-   * @returns what to call when the call is over
+   * @param isLetIn checked periodically
+   * @param end called once, when `isLetIn` returns false
+   * @returns a function to call when the call finishes
    */
   add(isLetIn: () => boolean, end: () => void): () => void {
     const call = { isLetIn, end };

@@ -1,4 +1,4 @@
-// Attaches a token to outgoing gRPC calls.
+// Attaches a token to outgoing gRPC calls, over TLS or a plaintext loopback connection.
 import {
   CallCredentials,
   ChannelCredentials,
@@ -7,15 +7,14 @@ import {
 } from "@grpc/grpc-js";
 import { isLoopback } from "../../contract/input/host-port.js";
 
-// Credentials of gRPC channels whose calls bring a token along, with TLS or, on this machine, without.
 
 type ConnectorArguments = Parameters<ChannelCredentials["_createSecureConnector"]>;
 type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
 
 export interface TokenOptions {
-  /** Asked with each call; undefined: the call brings none. */
+  /** Evaluated for each call. If it returns undefined, no token is sent. */
   readonly token: () => string | undefined;
-  /** Lets the token be sent to other machines without TLS, where everybody on the way can read it. Default: no. */
+  /** Allows sending the token to other machines without TLS, although it can be intercepted. Default: false. */
   readonly insecure?: boolean | undefined;
 }
 

@@ -1,4 +1,5 @@
-// The file of tokens: who they were made for, what they may do, and their hashes. `taskmesh tokens` writes it.
+// Reads and writes the token file, which holds each token's name, grants and hash. `taskmesh tokens` manages
+// it.
 import { readFileSync } from "node:fs";
 import { z } from "zod";
 import { parseDateTime } from "../../contract/input/date-time.js";
@@ -6,10 +7,10 @@ import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { AccessError, codeOf, isMissing, replaceFile } from "./secret-files.js";
 import { grantsFault, ROLES } from "./grants.js";
 
-/** Each has about 400 bytes. */
+/** Each token takes about 400 bytes. */
 const MAX_TOKENS = 10_000;
 const MAX_TOKEN_BYTES = 8_192;
-/** Of any kind: what is printable and has no space. */
+/** Matches any kind of token: printable characters without spaces. */
 const TOKEN = /^[\x21-\x7e]+$/;
 const MAX_FILE_BYTES = 16 * 1_048_576;
 
@@ -61,10 +62,10 @@ const keptToken = z.strictObject({
 
 const tokenFile = z.strictObject({ tokens: z.array(keptToken).max(MAX_TOKENS) });
 
-/** A token as it is kept, with whom it was made for. */
+/** A stored token, with its name and grants. */
 export type KeptToken = Readonly<z.infer<typeof keptToken>>;
 
-/** @throws AccessError for a file that is missing, cannot be read, or is not as `taskmesh tokens` writes it */
+/** @throws AccessError if the file is missing, unreadable or not in the format of `taskmesh tokens` */
 export function readTokenFile(file: string): readonly KeptToken[] {
   const text = readSmallFile(file, MAX_FILE_BYTES, 'create it with "taskmesh tokens add"');
   let content: unknown;
@@ -89,7 +90,10 @@ export function readTokenFile(file: string): readonly KeptToken[] {
   return data.tokens;
 }
 
-/** The token in a file that has nothing else in it. @throws AccessError */
+/**
+ * Reads a file that contains exactly one token.
+ * @throws AccessError
+ */
 export function readToken(file: string): string {
   const remedy = 'create one with "taskmesh tokens add --to"';
   const token = readSmallFile(file, MAX_TOKEN_BYTES, remedy).trim();
@@ -97,7 +101,10 @@ export function readToken(file: string): string {
   throw new AccessError(`${file} must contain exactly one token`);
 }
 
-/** @param remedy where there is none. @throws AccessError */
+/**
+ * @param remedy advice to include if the file is missing
+ * @throws AccessError
+ */
 export function readSmallFile(file: string, maxBytes: number, remedy: string): string {
   let content: Buffer;
   try {
@@ -113,7 +120,10 @@ export function readSmallFile(file: string, maxBytes: number, remedy: string): s
   throw new AccessError(`${file} has ${content.length} bytes: the maximum is ${maxBytes}`);
 }
 
-/** Changes the file as a whole. @throws AccessError, and whatever `change` throws */
+/**
+ * Updates the file atomically.
+ * @throws AccessError, or whatever `change` throws
+ */
 export function changeTokenFile(
   file: string,
   change: (tokens: readonly KeptToken[]) => readonly KeptToken[],

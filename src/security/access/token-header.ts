@@ -4,8 +4,8 @@ import type { Fetch } from "../tls/gateway-fetch.js";
 import { AccessError } from "./secret-files.js";
 
 /**
- * @param token undefined: the call brings none
- * @param insecure whether it may be sent to other machines without TLS. Default: no
+ * @param token returns the token, or undefined to send none
+ * @param insecure whether it may be sent to other machines without TLS. Default: false.
  */
 export function withTokenHeader(
   send: Fetch,

@@ -1,8 +1,8 @@
-// The texts of an error that are encrypted: all except its own name.
+// Defines which strings of an error are encrypted: all except its own name.
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import { FIELD, type Place, taskPlace } from "./sealed-text.js";
 
-/** Returns the error with each of these texts converted. */
+/** Returns the error with `convert` applied to each of those strings. */
 export function mapErrorTexts(
   taskId: string,
   { name, message, stack, details }: TaskError,

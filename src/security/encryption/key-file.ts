@@ -1,4 +1,5 @@
-// The file of keys by which tasks are sealed: the first one seals, and all of them open. `taskmesh keys` writes it.
+// Reads and writes the encryption key file, which `taskmesh keys` manages. The first key encrypts, and all keys
+// decrypt.
 import { randomBytes } from "node:crypto";
 import { z } from "zod";
 import { AccessError, isMissing, replaceFile } from "../access/secret-files.js";
@@ -23,10 +24,10 @@ const keptKey = z.strictObject({
 
 const keyFile = z.strictObject({ keys: z.array(keptKey).min(1).max(MAX_KEYS) });
 
-/** A key as it is kept. */
+/** A stored key. */
 export type KeptKey = Readonly<z.infer<typeof keptKey>>;
 
-/** @throws AccessError for a file that is missing, cannot be read, or is not as `taskmesh keys` writes it */
+/** @throws AccessError if the file is missing, unreadable or not in the format of `taskmesh keys` */
 export function readKeyFile(file: string): readonly KeptKey[] {
   const text = readSmallFile(file, MAX_FILE_BYTES, 'create it with "taskmesh keys new"');
   let content: unknown;
@@ -58,7 +59,10 @@ export function newKey(nowMs: number): KeptKey {
   };
 }
 
-/** Changes the file as a whole. @throws AccessError, and whatever `change` throws */
+/**
+ * Updates the file atomically.
+ * @throws AccessError, or whatever `change` throws
+ */
 export function changeKeyFile(
   file: string,
   change: (keys: readonly KeptKey[]) => readonly KeptKey[],

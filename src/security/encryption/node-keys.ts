@@ -1,16 +1,16 @@
-// The keys of this node, as its file has them now, and what is told of those that it lacks.
+// Holds this node's current encryption keys and reports any that it lacks.
 import { type FileLog, WatchedFile } from "../access/secret-files.js";
 import { readKeyFile, sealingKeyOf } from "./key-file.js";
 import type { SealingKey } from "./sealed-text.js";
 import type { KeyRing } from "./seals.js";
 
-/** A key that is not known may have come into the file a moment ago: so often that is looked for. */
+/** Minimum interval between file checks for an unknown key, which may have just been added. */
 const LOOK_AGAIN_MS = 500;
-/** Keys that are missing, and reasons that are told, of which note is taken. */
+/** Maximum number of missing keys, and of logged reasons, to remember. */
 const MAX_NOTED = 100;
 
 export interface NodeKeysOptions {
-  /** `encryption.keysFile`; undefined: nothing is sealed here. */
+  /** `encryption.keysFile`. If undefined, this node encrypts nothing. */
   readonly file: string | undefined;
   readonly log: FileLog;
 }
@@ -21,12 +21,12 @@ export class NodeKeys implements KeyRing {
   readonly #missing = new Set<string>();
   readonly #told = new Set<string>();
   readonly #listeners = new Set<() => void>();
-  /** Of the last submission, where its leader has kept it as it is: the leader's term. */
+  /** The leader's term, if it stored the last submission unencrypted. */
   #plainTerm: number | undefined;
   #troubleTold: string | undefined;
   #lookedAtMs = Number.NEGATIVE_INFINITY;
 
-  /** @throws AccessError where the file cannot be used */
+  /** @throws AccessError if the file cannot be used */
   constructor({ file, log }: NodeKeysOptions) {
     this.#log = log;
     this.#file = file === undefined ? undefined : new WatchedFile({ file, read: keysIn, log });
@@ -45,7 +45,7 @@ export class NodeKeys implements KeyRing {
     return undefined;
   }
 
-  /** Each reason is told once. */
+  /** Logs each reason once. */
   failed(reason: string): void {
     if (this.#told.has(reason) || this.#told.size >= MAX_NOTED) return;
     this.#told.add(reason);
@@ -53,8 +53,8 @@ export class NodeKeys implements KeyRing {
   }
 
   /**
-   * An entry of the log was applied that a leader of this term has made.
-   * @param isSealed whether the task that it submits is; undefined where it submits none
+   * Records an applied entry from the leader of `term`.
+   * @param isSealed whether its submitted task is encrypted, or undefined if it submits none
    */
   saw(term: number, isSealed: boolean | undefined): void {
     const isPlain = this.sealing !== undefined && isSealed === false;
@@ -63,7 +63,7 @@ export class NodeKeys implements KeyRing {
     this.#tell();
   }
 
-  /** What somebody has to mend, in words; undefined while all is well. */
+  /** A problem that an operator must fix, if any. */
   get trouble(): string | undefined {
     const missing = [...this.#missing].filter((id) => this.#file?.current.has(id) !== true);
     const remedy = "give every node the same encryption.keysFile";
@@ -79,7 +79,7 @@ export class NodeKeys implements KeyRing {
     this.#listeners.add(listener);
   }
 
-  /** Looks at the file no more. */
+  /** Stops watching the file. */
   close(): void {
     this.#file?.close();
     this.#listeners.clear();
@@ -101,7 +101,7 @@ export class NodeKeys implements KeyRing {
   }
 }
 
-/** In the order of the file. */
+/** Keeps the order of the file. */
 function keysIn(file: string): ReadonlyMap<string, SealingKey> {
   return new Map(readKeyFile(file).map((kept) => [kept.id, sealingKeyOf(kept)]));
 }

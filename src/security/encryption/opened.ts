@@ -1,6 +1,5 @@
-// What leaves the mesh's own storage: definitions for those who run them, and tasks, errors and lines for those who
-// look at them. Who looks is told in the place of a text why it does not open; who runs a task must have it, or not
-// begin.
+// Decrypts data that leaves the mesh's storage: definitions for workers, and tasks, errors and log lines for
+// readers. If decryption fails, a reader gets a placeholder with the reason, and a task does not start.
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { Task, TaskDefinition, TaskError } from "../../gen/mesh/v1/task.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
@@ -23,7 +22,10 @@ import type { ListTaskStepsResponse, Step } from "../../gen/mesh/v1/steps.js";
 type Given = DataOwner & Pick<TaskDefinition, "data" | "metadata">;
 type Open = (text: string, place: Place) => string;
 
-/** As its handler is to be given it. @throws CannotOpen */
+/**
+ * Decrypts a definition for its handler.
+ * @throws CannotOpen
+ */
 export function openedDefinition(definition: TaskDefinition, seals: Seals): TaskDefinition {
   const open: Open = (text, place) => seals.open(text, place);
   return hasSealed(definition)
@@ -31,7 +33,7 @@ export function openedDefinition(definition: TaskDefinition, seals: Seals): Task
     : definition;
 }
 
-/** `unopened` says why, where something of it does not open. */
+/** Decrypts a task. If a field cannot be decrypted, `unopened` has the reason. */
 export function openedTask(task: Task, seals: Seals): Task {
   const { id, result, progressData, error, history } = task;
   const texts = [result, progressData, error?.message, ...history.map((attempt) => attempt.error)];
@@ -72,7 +74,7 @@ export function openedError(id: string, error: TaskError, seals: Seals): TaskErr
   return mapErrorTexts(id, error, new Look(seals).words);
 }
 
-/** Of an error, whole or its beginning. */
+/** Decrypts an error message, which may be truncated. */
 export function openedMessage(id: string, message: string, seals: Seals): string {
   return new Look(seals).words(message, taskPlace(id, FIELD.message));
 }
@@ -81,7 +83,7 @@ export function openedNotice(queue: string, notice: string, seals: Seals): strin
   return new Look(seals).words(notice, noticePlace(queue));
 }
 
-/** What a task was submitted with, to be searched. */
+/** Decrypts a task's data and metadata for searching. */
 export function seenDefinition(definition: TaskDefinition, seals: Seals): TaskDefinition {
   const { json, words } = new Look(seals);
   return hasSealed(definition)
@@ -89,7 +91,9 @@ export function seenDefinition(definition: TaskDefinition, seals: Seals): TaskDe
     : definition;
 }
 
-/** A template that cannot be decrypted is marked as hidden, so that clients do not put its placeholders back. */
+/**
+ * A template that cannot be decrypted is marked as hidden, so that clients do not write its placeholders back.
+ */
 export function openedSchedule(state: ScheduleState, seals: Seals): ScheduleState {
   const { schedule } = state;
   const { task } = schedule ?? {};
@@ -104,7 +108,7 @@ export function openedSchedule(state: ScheduleState, seals: Seals): ScheduleStat
 const PLACEHOLDER =
   /^"?\((encrypted with the key \w+, which this node does not have: |\S+ of schedule \S+ was modified after it was encrypted )/;
 
-/** Whether a value is what a reader of a schedule was given for one that could not be decrypted. */
+/** Whether a value is the placeholder for a schedule field that could not be decrypted. */
 export function isPlaceholder(value: Payload): boolean {
   return PLACEHOLDER.test(payloadText(value));
 }
@@ -113,7 +117,7 @@ export function sealedProgress(taskId: string, data: string, seals: Seals): stri
   return seals.seal(data, taskPlace(taskId, FIELD.progress));
 }
 
-/** What a handler has written, as it is kept. */
+/** Encrypts a handler's log line for storage. */
 export function sealedLine(taskId: string, line: TaskLogLine, seals: Seals): TaskLogLine {
   return {
     ...line,
@@ -144,10 +148,10 @@ function openedGiven(given: Given, json: Open, words: Open): Pick<Task, "data" |
   };
 }
 
-/** Opens texts for somebody who looks at them. */
+/** Decrypts values for a reader, substituting a placeholder on failure. */
 class Look {
   readonly #seals: Seals;
-  /** Why a text does not open, of the first one. */
+  /** The reason for the first decryption failure. */
   fault: string | undefined;
 
   constructor(seals: Seals) {
@@ -156,7 +160,7 @@ class Look {
 
   readonly words: Open = (text, place) => this.#open(text, place, (fault) => `(${fault})`);
 
-  /** JSON text in any case. */
+  /** Like `words`, but the placeholder is valid JSON. */
   readonly json: Open = (text, place) =>
     this.#open(text, place, (fault) => JSON.stringify(`(${fault})`));
 

@@ -1,5 +1,5 @@
-// What goes into the log: commands, with whatever handlers are given and give back sealed. From here on nothing that
-// follows the log has the plain text: neither the tables of a node and their snapshots, nor Redis.
+// Encrypts the handler inputs and outputs in commands before they enter the log. Nothing derived from the log
+// then has the plaintext, including node tables, snapshots and Redis.
 import type {
   Command,
   CommandBatch,
@@ -75,7 +75,7 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
     // Copied from Redis, so already encrypted.
     case "keep":
       return kind;
-    // Nothing of a handler's is in these.
+    // These contain no handler data.
     case "assign":
     case "cancel":
     case "retry":
@@ -104,7 +104,7 @@ function sealedOperation(operate: OperateCommand, seals: Seals): OperateCommand 
   return { ...operate, command: { kind: sealedKind(command.kind, seals) } };
 }
 
-/** Occurrences of a schedule come with what it has, which is sealed already. */
+/** Tasks from a schedule carry its template, which is already encrypted. */
 function sealedDefinition(task: TaskDefinition, seals: Seals): TaskDefinition {
   const metadata = Object.entries(task.metadata).map(([name, text]) => [
     name,

@@ -1,4 +1,4 @@
-// The application's thread, in which the handlers run, as the connection thread sees it.
+// The connection thread's view of the application thread, in which the handlers run.
 import { type HandlerPlace, PlaceEvents } from "../../../worker/attempts/handler-place.js";
 import { BatchSender } from "../../../worker/protocol/batch-sender.js";
 import type { SharedCell } from "../../../worker/protocol/shared-cell.js";

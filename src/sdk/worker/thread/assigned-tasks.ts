@@ -1,5 +1,5 @@
-// What the mesh has assigned to this worker and has not told the end of: for a node's own worker the log is
-// that; here it is told by whichever node the worker is attached to.
+// Tracks the unfinished attempts assigned to this worker. A node's own worker reads them from the log. An
+// external worker learns them from the node that it is attached to.
 import { PassingMap } from "../../../platform/collections/passing-map.js";
 import {
   type AttemptEnding,
@@ -31,7 +31,7 @@ export class AssignedTasks {
     this.#slots = slots;
   }
 
-  /** Newest entry of the log that a node has told something of. */
+  /** The highest log index that a node has reported. */
   get seenIndex(): number {
     return this.#seenIndex;
   }
@@ -40,12 +40,12 @@ export class AssignedTasks {
     return this.#tasks.get(taskId)?.running;
   }
 
-  /** The log is another one from now on: the mesh was founded anew. */
+  /** Resets the index after the mesh is re-bootstrapped with a new log. */
   forgetIndex(): void {
     this.#seenIndex = 0;
   }
 
-  /** There is one worker here. */
+  /** Returns all tasks, because this table holds only one worker. */
   ofNode(): Iterable<RunningTask> {
     return [...this.#tasks.values()].map(({ running }) => running);
   }
@@ -58,12 +58,12 @@ export class AssignedTasks {
     return this.#tasks.get(taskId)?.hasOrderedKey === true;
   }
 
-  /** As the next node is to be told. */
+  /** The held attempts, as reported to the next node. */
   held(): HeldAttempt[] {
     return [...this.#tasks].map(([taskId, { running }]) => ({ taskId, fence: running.fence }));
   }
 
-  /** @returns what is new by it */
+  /** Records assignments and returns the resulting changes. */
   assigned(nodeId: string, tasks: readonly TaskToRun[], nowMs: number): QueueChange[] {
     return tasks.map((task) => {
       const { taskId, fence, type, deadlineAtMs, attempt, maxAttempts } = task;
@@ -97,7 +97,7 @@ export class AssignedTasks {
     });
   }
 
-  /** The log has ended these attempts at `index`. @returns what has changed by it */
+  /** Records that the log ended these attempts at `index`, and returns the resulting changes. */
   ended(index: number, attempts: readonly AttemptEnding[]): QueueChange[] {
     this.#seenIndex = Math.max(this.#seenIndex, index);
     return attempts.flatMap(({ taskId, fence, cause }) => {

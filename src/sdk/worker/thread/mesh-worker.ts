@@ -1,5 +1,5 @@
-// The worker as the mesh knows it: the same agent that runs tasks in a node, but for the log, which is told
-// by the node that it is attached to.
+// The mesh-facing side of an external worker. It runs the same agent as a node does, but learns of log entries
+// from the node that it is attached to.
 import { write } from "node:fs";
 import { hostname } from "node:os";
 import { isDeepStrictEqual } from "node:util";
@@ -33,9 +33,9 @@ import { AssignedTasks } from "./assigned-tasks.js";
 import { NodeStream, type ReachedMesh } from "./node-stream.js";
 import { FALLBACK_TYPE, MAX_PREFETCH } from "../../../contract/worker-protocol.js";
 
-/** How long the last stream is given to end well. */
+/** Time allowed for the last stream to close cleanly. */
 const LAST_WORDS_MS = 50;
-/** The first lease waits this long for a witness: the first task may be the one that crashes the process. */
+/** The first lease waits this long for a witness, because the first task may crash the process. */
 const FIRST_WITNESS_MS = 200;
 const REPORTED_STALL_MS = 1_000;
 const STUCK_LOG_INTERVAL_MS = 60_000;
@@ -44,7 +44,7 @@ const STDERR_FD = 2;
 export interface MeshWorkerOptions {
   readonly mesh: ReachedMesh;
   readonly setting: Omit<ThreadSetting, "place" | "proofs" | "cell">;
-  /** Names this process: see `session` of the protocol. */
+  /** Identifies this process. See `session` in the protocol. */
   readonly session: string;
   readonly version: string;
   readonly application: ApplicationPlace;
@@ -68,11 +68,14 @@ export class MeshWorker {
   #presence: PresenceStreams | undefined;
   #witnessed = Promise.resolve();
   #channel: LeaderChannel | undefined;
-  /** Fixed by the first welcome that names it: nodes may have different defaults. */
+  /** Fixed by the first welcome that includes it, because nodes may have different defaults. */
   #longLeaseMs: number | undefined;
   /** Empty before the first welcome. */
   #meshId = "";
-  /** Of the last welcome, until a lease shows that the leader has the worker, too, and knows its types. */
+  /**
+   * The worker ID from the last welcome. Held until a lease shows that the leader also knows the worker and its
+   * types.
+   */
   #welcomedAs: string | undefined;
   #capacity: Capacity;
   #draining = false;
@@ -144,7 +147,10 @@ export class MeshWorker {
     this.#announce();
   }
 
-  /** Takes no more tasks, lets those that run end within the grace, and waits until the mesh knows it. */
+  /**
+   * Stops taking tasks, gives running ones `graceMs` to finish, and waits for the mesh to acknowledge their
+   * outcomes.
+   */
   async stop(graceMs: number): Promise<void> {
     this.#draining = true;
     this.#stream.helloChanged();
@@ -163,7 +169,7 @@ export class MeshWorker {
     return this.#options.setting.name;
   }
 
-  /** An older node would assign returned tasks here again and again, so it is told that the worker is draining. */
+  /** An older node would keep reassigning returned tasks here, so it is told that the worker is draining. */
   get #availability(): Availability {
     const { stuck } = this.#options.application;
     const { slots, isPaused } = this.#capacity;
@@ -295,7 +301,7 @@ export class MeshWorker {
       },
       isReportAwaited: this.#options.isReportAwaited,
       lookForStall: () => stalls.look(),
-      // Assignments bring their definitions along.
+      // Assignments include their definitions.
       fetchDefinitions: () => Promise.resolve(new Map()),
       monotonicMs: () => performance.now(),
       logger: {
@@ -345,9 +351,9 @@ function reasonOf(directory: NodeDirectory): string {
   );
 }
 
-// The way of an external worker's handlers into the mesh, beside its own stream: submissions go to whoever leads.
+// ChildSubmissions gives handlers access to the mesh outside the worker's stream. Submissions go to the leader.
 
-/** How long one call looks for a leader: whoever calls tries again. */
+/** How long one call looks for a leader. The caller retries. */
 const RETRY_FOR_MS = 5_000;
 
 class ChildSubmissions implements MeshAccess {
@@ -377,7 +383,7 @@ class ChildSubmissions implements MeshAccess {
     this.#client?.stop();
   }
 
-  /** Most workers submit nothing, and need no connections for it. */
+  /** Connects lazily, because most workers submit nothing. */
   #open(): MeshClient {
     if (this.#client === undefined) {
       this.#client = new MeshClient({ ...this.#mesh, retryForMs: RETRY_FOR_MS });

@@ -1,8 +1,8 @@
-// The order in which a worker tries addresses. The nodes name their own, which may be firewalled, so each
-// round has every address that has worked and only one that has not.
+// Chooses the order in which a worker tries addresses. The addresses that nodes advertise may be firewalled, so
+// each round has every address that has worked and only one that has not.
 
 export class NodeRotation {
-  /** Addresses that have worked, the one that was tried longest ago first. */
+  /** Addresses that have worked, least recently tried first. */
   readonly #reached = new Set<string>();
   /** The rest of this round. */
   #round: string[] = [];
@@ -15,7 +15,7 @@ export class NodeRotation {
     this.#offset = offset;
   }
 
-  /** A connection to `address` was made. If it fails, it is the last of the next round. */
+  /** Records a connection to `address`. If it later fails, it is tried last in the next round. */
   reached(address: string): void {
     this.#reached.delete(address);
     this.#reached.add(address);

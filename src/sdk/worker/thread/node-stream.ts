@@ -1,5 +1,5 @@
-// The worker's stream to one node at a time: where that one breaks off or falls silent, the next one has it
-// well within the lease.
+// Maintains the worker's stream to one node at a time. If that node disconnects or stalls, the worker moves to
+// another well within its lease.
 import {
   type ChannelCredentials,
   Client,
@@ -25,28 +25,28 @@ import { reportMessages } from "../../../worker/agent/outboxes.js";
 import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import { NodeRotation } from "./node-rotation.js";
 
-/** How long a node may take to answer before any has said how long a lease is. */
+/** Response timeout until a node has reported the lease duration. */
 const FIRST_WAIT_LIMIT_MS = 1_000;
-/** Share of the lease without a new one after which another node is tried. */
+/** Fraction of the lease that may pass without a renewal before another node is tried. */
 const WAIT_LIMIT_SHARE = 0.5;
 const LONG_LEASE_SHARE = 0.1;
 /**
- * At least so many times what an answer has taken of late: until another node brings the first lease as many pass,
- * and on a busy machine a worker that left sooner would lose by it the lease that it was to save.
+ * The timeout is at least this multiple of the recent response time. A first lease from another node takes as
+ * many round trips, so on a busy machine an earlier move would lose the lease.
  */
 const RESPONSES_TO_MOVE = 4;
-/** What is left of a slow answer with each quicker one. */
+/** Decay applied to the slowest recent response time with each faster response. */
 const FORGETTING = 0.9;
-/** Steps in which that time is counted. */
+/** The timeout is counted in this many steps. */
 const WAIT_LIMIT_STEPS = 2;
-/** A step that took so many times its length was this thread's own delay, and counts for nothing. */
+/** A step that overran by this factor was delayed by this thread, and is not counted. */
 const DELAYED = 1.5;
 /**
- * It doubles with each node that is left for its silence: where there is no leader, or the machines are too busy, all of them
- * are as silent, and each new stream is more work for them.
+ * The timeout doubles, up to this limit, with each node that times out. Without a leader or on overloaded
+ * machines, all nodes are equally slow and each new stream adds load.
  */
 const MAX_WAIT_LIMIT_MS = 5_000;
-/** Once a stream has lasted for so long the patience is the first again. */
+/** The timeout resets once a stream has lasted this long. */
 const CALM_MS = 30_000;
 /** Leases wait behind large messages, which are expected to travel at least this fast: 512 kbit/s. */
 const SLOW_LINK_BYTES_PER_MS = 64;
@@ -56,15 +56,15 @@ const STEADY_MS = 1_000;
 const REPORTS_MESSAGE_BYTES = 192 * 1_024;
 /** Streams that may be reset without progress before another node is tried. */
 const MAX_RESETS_AT_NODE = 6;
-/** Wait once every node has been tried in vain; doubles, too. */
+/** Initial backoff after every node has failed. It also doubles. */
 const FIRST_WAIT_MS = 50;
 const MAX_WAIT_MS = 2_000;
-/** Pause between two looks for nodes while none is known; of so many in vain one is told. */
+/** Delay between lookups while no node is known. One in `SEARCHES_TOLD` failed lookups is reported. */
 const SEARCH_MS = 200;
 const SEARCHES_TOLD = 50;
 
 export interface ReachedMesh {
-  /** Where nodes are looked up while none is known, and when those that are do not serve. */
+  /** Used to look up nodes if none is known, or if the known ones fail. */
   readonly directory: NodeDirectory;
   /** Default: no TLS. */
   readonly channel: ChannelCredentials | undefined;
@@ -75,9 +75,9 @@ export interface NodeStreamOptions extends ReachedMesh {
   readonly onWelcome: (welcome: WorkerWelcome, channel: LeaderChannel) => void;
   readonly onMessage: (message: Exclude<ToWorker, { $case: "welcome" | "incomingBytes" }>) => void;
   readonly onBroken: (channel: LeaderChannel) => void;
-  /** A stream that had been welcomed was reset without a word from the node. */
+  /** An established stream was reset without an error from the node. */
   readonly onReset: (node: string) => void;
-  /** The mesh takes no such worker, on whichever node. */
+  /** The mesh rejected the worker. No other node would accept it. */
   readonly onRejected: (message: string) => void;
   /** No node is known yet. */
   readonly onNone: () => void;
@@ -96,7 +96,7 @@ interface Tie {
   /** Unanswered keepalives by sequence: when each was sent, and `sentBytes` at that time. */
   readonly asked: Map<number, { readonly atMs: number; readonly sentBytes: number }>;
   sentBytes: number;
-  /** What was sent before the latest keepalive that has been answered. */
+  /** Bytes sent before the latest acknowledged keepalive. */
   deliveredBytes: number;
   /** The size of the message that the node is sending, if it announced one. */
   incomingBytes: number;
@@ -105,19 +105,19 @@ interface Tie {
 
 export class NodeStream {
   readonly #options: NodeStreamOptions;
-  /** Of the last welcome. */
+  /** Node addresses from the last welcome. */
   #named: readonly string[] = [];
   readonly #rotation: NodeRotation;
   #attachment = 0;
   #tie: Tie | undefined;
   /** Streams that have failed since one last made progress. */
   #failures = 0;
-  /** Nodes left for their silence, and no calm time since. */
+  /** Number of nodes that timed out since a stream last lasted `CALM_MS`. */
   #silences = 0;
   #waitLimitMs: number | undefined;
-  /** The slowest answer of late. */
+  /** The slowest recent response time. */
   #responseMs = 0;
-  /** Of the last grant. */
+  /** Duration of the last granted lease. */
   #leaseMs = 0;
   #timer: NodeJS.Timeout | undefined;
   #searches = 0;
@@ -125,11 +125,11 @@ export class NodeStream {
 
   constructor(options: NodeStreamOptions) {
     this.#options = options;
-    // Workers that are started together spread over the nodes.
+    // Spreads workers that start together across the nodes.
     this.#rotation = new NodeRotation(Math.floor(options.random() * MAX_PEERS));
   }
 
-  /** host:port of the nodes that are known, the one that serves the worker first. */
+  /** host:port of the known nodes, starting with the one that serves the worker. */
   get nodes(): readonly string[] {
     const found = this.#options.directory.records().map(({ address }) => address);
     return [...new Set([...this.#named, ...found])].slice(0, MAX_PEERS);
@@ -139,14 +139,14 @@ export class NodeStream {
     this.#connect();
   }
 
-  /** What the worker says of itself has changed. */
+  /** Resends the hello after the worker's settings change. */
   helloChanged(): void {
     const tie = this.#tie;
     if (tie?.channel === undefined) return;
     send(tie, { $case: "hello", value: this.#options.hello(this.#attachment) });
   }
 
-  /** Ends the stream and opens no other one. */
+  /** Closes the stream permanently. */
   stop(): void {
     this.#stopped = true;
     clearTimeout(this.#timer);
@@ -199,7 +199,7 @@ export class NodeStream {
       // Under a long lease there is time to wait out a busy leader, which delays every node alike.
       const spareMs = Math.min(FIRST_WAIT_LIMIT_MS, longLeaseMs * LONG_LEASE_SHARE);
       this.#waitLimitMs = Math.max(Math.min(leaseMs, longLeaseMs) * WAIT_LIMIT_SHARE, spareMs);
-      // The node names itself first, perhaps otherwise than here: it is not to be its own successor.
+      // The node lists itself first, perhaps under another address. Move it last, so that it is not tried next.
       const [itself = tie.node, ...others] = nodes;
       this.#named = [...new Set([tie.node, ...others, itself])];
       this.#rotation.reached(tie.node);
@@ -239,7 +239,7 @@ export class NodeStream {
       this.#noteResponse(asked.atMs);
       tie.deliveredBytes = asked.sentBytes;
     }
-    // Those before it are answered by it, too.
+    // The response also acknowledges earlier keepalives.
     for (const known of tie.asked.keys()) if (known <= sequence) tie.asked.delete(known);
   }
 
@@ -247,7 +247,7 @@ export class NodeStream {
     this.#responseMs = Math.max(performance.now() - sentMs, this.#responseMs * FORGETTING);
   }
 
-  /** For the next lease. */
+  /** Starts the timeout for the next lease. */
   #beginToWait(tie: Tie): void {
     const ms =
       this.#waitLimitMs === undefined
@@ -262,8 +262,8 @@ export class NodeStream {
   }
 
   /**
-   * After a time without the processor the timer is due before anything that has come meanwhile is read, and no
-   * keepalive was sent in that time: the node is not to blame.
+   * After a CPU stall, the timer fires before pending messages are read, and no keepalive was sent meanwhile.
+   * That time is not counted against the node.
    */
   #waitOn(tie: Tie, stepMs: number, steps: number): void {
     clearTimeout(this.#timer);

@@ -1,5 +1,5 @@
-// The thread that speaks to the mesh for an application: handlers that keep the application's own thread busy
-// cost it no lease.
+// The connection thread of an external worker. Handlers that block the application thread do not cost it its
+// lease.
 import { randomBytes } from "node:crypto";
 import { type MessagePort, workerData } from "node:worker_threads";
 import { VERSION } from "../../../platform/config/version.js";
@@ -22,7 +22,7 @@ const application = new ApplicationPlace(
 );
 const session = randomBytes(SESSION_BYTES).toString("hex");
 
-/** The mesh is nowhere: the application is told why, and stops. */
+/** Reports that the worker could not be set up. The application then stops it. */
 function refuse(error: unknown): void {
   const message = error instanceof Error ? error.message : String(error);
   port.postMessage([{ kind: "refused", message }] satisfies ToApplication[]);
