@@ -1,20 +1,19 @@
-// How much time has passed since the last tick. A timer of a busy process fires late, or once where it
-// should have fired several times; a leader that counted its calls alone would take its own time for
-// shorter than it was, and stand too long without a quorum.
+// Converts elapsed time into ticks. In a busy process, timers fire late or skip intervals. A leader that only
+// counted timer calls would underestimate elapsed time, and lead for too long without a quorum.
 
-/** Ticks that have passed by now; a fraction is kept for the next time. */
+/** Counts whole ticks and carries the fraction over to the next call. */
 export class TickClock {
   readonly #tickMs: number;
   #ticksOwed = 0;
   #askedAtMs: number;
 
-  /** @param nowMs of a monotonic clock */
+  /** @param nowMs monotonic time */
   constructor(tickMs: number, nowMs: number) {
     this.#tickMs = tickMs;
     this.#askedAtMs = nowMs;
   }
 
-  /** At least one: timers also fire a little early. */
+  /** Returns the ticks since the last call. At least 1, because timers can also fire slightly early. */
   passed(nowMs: number): number {
     this.#ticksOwed += (nowMs - this.#askedAtMs) / this.#tickMs;
     this.#askedAtMs = nowMs;

@@ -1,12 +1,12 @@
-// Lengthens election timeouts while servers are short of CPU time. A starved server is slow, not
-// dead, and an election would make the cluster slower still. Each server measures how late its own
-// ticks are and tells its peers. A partition delays no ticks, so it is detected as fast as ever.
+// Lengthens election timeouts while servers are short of CPU time. A starved server is slow, not dead, and an
+// election would slow the cluster further. Each server measures how late its own ticks are and reports that to
+// its peers. A partition delays no ticks, so it is detected as quickly as usual.
 import type { NodeId } from "./core/index.js";
 
-/** Timers are this late on any machine. */
+/** Normal timer jitter, which is ignored. */
 const NOISE_MS = 10;
 const HALF_LIFE_MS = 5_000;
-/** One late tick can raise the estimate only so far: a single pause does not predict another. */
+/** Limits how much one late tick can raise the estimate, because a single pause does not predict another. */
 const MAX_GROWTH = 4;
 const MAX_FIRST_DELAY_MS = 50;
 /** The longest stalls, such as garbage collections, are several times the usual ones. */
@@ -38,7 +38,7 @@ export class TimeoutSlack {
     return this.#slackMs;
   }
 
-  /** @param nowMs of a monotonic clock */
+  /** @param nowMs monotonic time */
   tick(nowMs: number): void {
     const elapsedMs = nowMs - (this.#tickedAtMs ?? nowMs);
     this.#tickedAtMs = nowMs;

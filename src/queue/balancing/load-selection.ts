@@ -1,25 +1,24 @@
-// Nodes in the order of their load, the least first, in a heap: a choice among n nodes costs log n, and
-// nothing is sorted.
+// Selects the least loaded node from a heap, in O(log n) per task.
 import type { FairShare } from "../controls/queue-gates.js";
 import { HeadHeap } from "../pending/head-heap.js";
 import type { Candidate, Opening, Selection } from "./policy.js";
 
-/** How a node stands among others where tasks of one need are given out. */
+/** A node's ranking parameters for tasks with the same need. */
 interface Standing {
-  /** Nodes of a lower rank are full before one of a higher gets anything. */
+  /** Nodes of a lower rank are filled before any node of a higher rank gets a task. */
   readonly rank: number;
-  /** What its running tasks are measured against, such as its slots. */
+  /** The divisor for the node's running tasks, such as its slot count. */
   readonly capacity: number;
-  /** Its share of the turns among nodes of equal load. */
+  /** The node's round-robin weight among nodes of equal load. */
   readonly turns: number;
 }
 
 export class Contestant {
-  /** How many times longer than usual it takes. */
+  /** The node's service time relative to the median. */
   readonly #slowness: number;
-  /** As it was when the order was last made. */
+  /** The load when the heap last ordered this node. */
   load = 0;
-  /** Virtual time of its turn among nodes of equal load. */
+  /** Virtual time of the node's next turn among nodes of equal load. */
   pass = 0;
 
   constructor(
@@ -30,38 +29,38 @@ export class Contestant {
     this.#slowness = opening.worker.pace.slowness(type);
   }
 
-  /** The time until what it runs is done, relative to others. */
+  /** The relative time that the node needs to finish its running tasks. */
   loadNow(): number {
     return (this.opening.worker.running * this.#slowness) / this.standing.capacity;
   }
 
-  /** A slow node has its turn less often. */
+  /** A slow node gets fewer turns. */
   get weight(): number {
     return this.standing.turns / this.#slowness;
   }
 }
 
-/** A node as it counts where its slots alone matter. */
+/** Ranks a node by its slots only. */
 export function bySlots(opening: Opening, type: string): Contestant {
   return new Contestant(opening, type, standingBySlots(opening, 0));
 }
 
-/** A node as it counts by its slots, within a rank. */
+/** Ranks a node by its slots within `rank`. */
 export function standingBySlots({ worker }: Opening, rank: number): Standing {
   return { rank, capacity: worker.hello.concurrency, turns: 1 };
 }
 
-/** A node's share by its slots and its speed. */
+/** A node's share of the work, based on its slots and speed. */
 export function shareOfSlots({ hello, pace }: Candidate): number {
   return hello.concurrency / pace.overall;
 }
 
-/** The least loaded first; among equals the one whose turn it is, so that light work is spread too. */
+/** Picks the least loaded node. Ties are broken round-robin, so that a light load is also spread. */
 export class LoadSelection implements Selection {
   readonly #share: FairShare;
   readonly #heap: HeadHeap<Contestant>;
 
-  /** @param share turns of nodes by their ids, kept from one selection to the next */
+  /** @param share the round-robin state by node ID, kept across selections */
   constructor(contestants: readonly Contestant[], share: FairShare) {
     this.#share = share;
     for (const one of contestants) {
@@ -71,10 +70,10 @@ export class LoadSelection implements Selection {
     this.#heap = new HeadHeap(contestants, isBefore);
   }
 
-  /** @throws Error where no opening has a free slot: a fault of the caller */
+  /** @throws Error if no opening has a free slot, which is a bug in the caller */
   next(): Opening {
     for (let first = this.#heap.first(); first !== undefined; first = this.#heap.first()) {
-      // Loads only grow in a turn: whoever is first when looked at anew is the least loaded.
+      // Loads only grow during a turn, so if the first node's load is current, it is the least loaded.
       const load = first.loadNow();
       if (first.opening.freeSlots === 0) this.#heap.removeFirst();
       else if (load !== first.load) {

@@ -1,4 +1,4 @@
-// The free slots of one turn, sorted out by what tasks need, once for each need and not for each task.
+// Groups one turn's free slots by task need, so that nodes are filtered once per need instead of once per task.
 import type { Line } from "../pending/line.js";
 import {
   type Candidate,
@@ -12,7 +12,7 @@ import {
 
 interface Choice {
   readonly type: string;
-  /** Those that may have a free slot; full ones are dropped as they are met. */
+  /** Openings that may have a free slot. Full ones are removed lazily. */
   readonly openings: Opening[];
   selection: Selection | undefined;
 }
@@ -22,11 +22,9 @@ class Openings {
   readonly #policy: BalancerPolicy;
   /** Needs without labels, by type. */
   readonly #byType = new Map<string, Choice>();
-  /** Needs with labels, by what was asked for; many lines may have one need. */
+  /** Needs with labels, by type and labels. Many lines may share one need. */
   readonly #byNeed = new Map<string, Choice>();
-  /**
-   * The same by the identity of the list of labels: each line hands in the same array every time.
-   */
+  /** A cache of `#byNeed`, keyed by array identity. Each line passes the same array every time. */
   readonly #byList = new Map<Line["requires"], Choice>();
   #freeSlots = 0;
 
@@ -37,7 +35,7 @@ class Openings {
     for (const { freeSlots } of openings) this.#freeSlots += freeSlots;
   }
 
-  /** Slots of all nodes that are left in this turn. */
+  /** Total free slots left in this turn. */
   get freeSlots(): number {
     return this.#freeSlots;
   }
@@ -47,7 +45,7 @@ class Openings {
     return hasFree(this.#choiceFor(need));
   }
 
-  /** Takes a slot for a task; to be asked only where there is one. */
+  /** Takes a slot for a task. Requires `has(need)`. */
   take(need: Need): Candidate {
     const choice = this.#choiceFor(need);
     choice.selection ??= this.#policy.select(
@@ -87,7 +85,7 @@ function hasFree({ openings }: Choice): boolean {
   return openings.length > 0;
 }
 
-// The free slots of one turn where workers may take tasks of some queues alone.
+// Workers may serve only some queues, so a turn's free slots are also grouped by queue.
 
 /** A need in one queue. */
 export interface QueuedNeed extends Need {
@@ -97,7 +95,7 @@ export interface QueuedNeed extends Need {
 export class QueueOpenings {
   readonly #openings: readonly Opening[];
   readonly #policy: BalancerPolicy;
-  /** Where every worker takes every queue: no more is to be told apart. */
+  /** Used for all queues if every worker serves every queue. */
   readonly #shared: Openings | undefined;
   readonly #byQueue = new Map<string, Openings>();
   #freeSlots = 0;
@@ -111,7 +109,7 @@ export class QueueOpenings {
     for (const { freeSlots } of openings) this.#freeSlots += freeSlots;
   }
 
-  /** Slots of all workers that are left in this turn. */
+  /** Total free slots left in this turn. */
   get freeSlots(): number {
     return this.#freeSlots;
   }
@@ -121,7 +119,7 @@ export class QueueOpenings {
     return this.#of(need.queue).has(need);
   }
 
-  /** Takes a slot for a task; to be asked only where there is one. */
+  /** Takes a slot for a task. Requires `has(need)`. */
   take(need: QueuedNeed): ReturnType<Openings["take"]> {
     this.#freeSlots -= 1;
     return this.#of(need.queue).take(need);

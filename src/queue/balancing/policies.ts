@@ -9,17 +9,20 @@ import {
 } from "./load-selection.js";
 import type { BalancerPolicy, PolicyName, Need, Opening, Selection, Candidate } from "./policy.js";
 
-// From the settings to the policy that they name.
+// Settings that select and configure a policy.
 
 export interface BalancerSettings {
   readonly policy: PolicyName;
-  /** For `weighted`: by the id of a node or one of its labels. */
+  /** For `weighted`: weights by node ID or label. */
   readonly weights: ReadonlyMap<string, number>;
-  /** For `label-aware`: labels by type of task. */
+  /** For `label-aware`: preferred labels by task type. */
   readonly affinity: ReadonlyMap<string, readonly string[]>;
 }
 
-/** @param random in [0, 1); choices are made before they are proposed, so it need not be the same anywhere */
+/**
+ * @param random returns values in [0, 1). It need not be deterministic, because choices are made before they
+ *   are proposed.
+ */
 export function createPolicy(settings: BalancerSettings, random: () => number): BalancerPolicy {
   switch (settings.policy) {
     case "least-loaded":
@@ -33,8 +36,8 @@ export function createPolicy(settings: BalancerSettings, random: () => number): 
   }
 }
 
-// The default: the node that would be through with its work first, by the share of its slots that is
-// taken and by how long it takes of late.
+// The default policy. It picks the node that would finish its work first, based on slot utilization and recent
+// service time.
 
 export class LeastLoadedPolicy implements BalancerPolicy {
   readonly name = "least-loaded";
@@ -49,15 +52,14 @@ export class LeastLoadedPolicy implements BalancerPolicy {
   }
 }
 
-// Nodes get work by weights that the operator sets for them, whatever their slots are; what a node
-// takes for it counts as everywhere.
+// Distributes work by configured weights instead of slot counts. Service time counts as in the other policies.
 
 class WeightedPolicy implements BalancerPolicy {
   readonly #weights: ReadonlyMap<string, number>;
   readonly name = "weighted";
   readonly #turns = new FairShare();
 
-  /** @param weights by the id of a node or one of its labels, each above 0 */
+  /** @param weights positive weights by node ID or label */
   constructor(weights: ReadonlyMap<string, number>) {
     this.#weights = weights;
   }
@@ -70,12 +72,12 @@ class WeightedPolicy implements BalancerPolicy {
     return new LoadSelection(contestants, this.#turns);
   }
 
-  /** By the weight and the speed of the node. */
+  /** Based on the node's weight and speed. */
   shareOf(worker: Candidate): number {
     return this.#weightOf(worker) / worker.pace.overall;
   }
 
-  /** That of the node itself, else the highest of its labels, else 1. */
+  /** The node's own weight, or else the highest weight among its labels, or else 1. */
   #weightOf({ id, hello }: Candidate): number {
     const own = this.#weights.get(id);
     if (own !== undefined) return own;
@@ -84,8 +86,8 @@ class WeightedPolicy implements BalancerPolicy {
   }
 }
 
-// Two nodes at random, and the less loaded of them (Mitzenmacher, "The Power of Two Choices in
-// Randomized Load Balancing", 2001): a choice costs the same however many nodes there are.
+// Picks the less loaded of two random nodes (Mitzenmacher, "The Power of Two Choices in Randomized Load
+// Balancing", 2001). The cost of a choice does not depend on the number of nodes.
 
 class PowerOfTwoChoicesPolicy implements BalancerPolicy {
   readonly #random: () => number;
@@ -123,10 +125,10 @@ class TwoChoices implements Selection {
       : first.opening;
   }
 
-  /** One with a free slot, other than `except`; those that are found full are never drawn again. */
+  /** Draws a random node with a free slot, other than `except`. Full nodes are removed when drawn. */
   #draw(except: Contestant | undefined): Contestant | undefined {
     for (;;) {
-      // The one that is not to be drawn stands last, outside of what is drawn from.
+      // `except` is the last element, so it is outside the range drawn from.
       const count = this.#open.length - (except === undefined ? 0 : 1);
       if (count === 0) return undefined;
       const at = Math.floor(this.#random() * count);
@@ -153,11 +155,11 @@ class TwoChoices implements Selection {
   }
 }
 
-// Nodes with labels are kept free for the tasks that need them: a task goes to the node with the fewest
-// labels beside those that it asks for. Types may be drawn to nodes with a label, without a need for it.
-// Nothing waits for that: where only a node with other labels has a free slot, it gets the task.
+// Keeps labelled nodes free for the tasks that need them. A task goes to the node with the fewest labels beyond
+// those it requires. A type can also prefer labels that it does not require. These are only preferences, and a
+// task never waits for a better node.
 
-/** More than a node has labels: a type's own nodes come before all others. */
+/** Larger than any label count, so a type's preferred nodes rank ahead of all others. */
 const NOT_AFFINE = 1_000;
 
 class LabelAwarePolicy implements BalancerPolicy {
@@ -165,7 +167,7 @@ class LabelAwarePolicy implements BalancerPolicy {
   readonly name = "label-aware";
   readonly #turns = new FairShare();
 
-  /** @param affinity labels of the nodes that tasks of a type should go to, by type */
+  /** @param affinity preferred node labels by task type */
   constructor(affinity: ReadonlyMap<string, readonly string[]>) {
     this.#affinity = affinity;
   }
@@ -178,7 +180,7 @@ class LabelAwarePolicy implements BalancerPolicy {
     return new LoadSelection(contestants, this.#turns);
   }
 
-  /** No shares are kept: a node that is kept free gets less than its share on purpose. */
+  /** Shares are not enforced, because a node that is kept free deliberately gets less work. */
   shareOf(): undefined {
     return undefined;
   }

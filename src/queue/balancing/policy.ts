@@ -1,5 +1,5 @@
-// What a balancing policy is: it says which of the nodes that could run a task gets it. Slots, types and
-// labels are not its business: it is only asked about nodes that have them.
+// The interface of a balancing policy, which chooses a node for each task. The caller first filters the nodes
+// by slots, types and labels.
 import { FALLBACK_TYPE } from "../../contract/worker-protocol.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { NodePace } from "./service-times.js";
@@ -19,7 +19,7 @@ export interface Opening {
   freeSlots: number;
 }
 
-/** Tasks that are the same to a policy: the same nodes can run them. */
+/** A task's type and required labels. Tasks with the same need can run on the same nodes. */
 export interface Need {
   readonly type: string;
   readonly requires: readonly string[];
@@ -28,8 +28,8 @@ export interface Need {
 /** Chooses nodes for the tasks of one need, during one turn. Loads only grow while it is in use. */
 export interface Selection {
   /**
-   * The node that gets the next task. What it answers is taken: the caller occupies the slot before it
-   * asks again. To be asked only while one of the openings has a free slot.
+   * Returns the node for the next task. The caller must occupy the slot before calling again, and may call only
+   * while an opening has a free slot.
    */
   next(): Opening;
 }
@@ -41,15 +41,15 @@ export interface BalancerPolicy {
   select(need: Need, openings: readonly Opening[]): Selection;
 
   /**
-   * How much of the mesh's work a node should get, relative to others; above 0. Where attempts are
-   * short, a node that is ahead of its share has slots held back. Undefined: no shares are kept.
+   * A node's relative share of the mesh's work, above 0. If attempts are short, a node that is ahead of its
+   * share has slots held back. Undefined if the policy does not enforce shares.
    */
   shareOf(worker: Candidate): number | undefined;
 }
 
 // A node as balancing sees it: what it can run, how much it runs, and how fast it is.
 
-/** What a node said of itself when it attached, as far as the choice of a node depends on it. */
+/** The fields of a worker's hello that affect balancing. */
 export type CandidateHello = Pick<
   WorkerHello,
   "types" | "heldTypes" | "labels" | "concurrency" | "queues"
@@ -60,13 +60,13 @@ export interface Candidate {
   readonly hello: CandidateHello;
   /** For a worker with a fallback handler: whether it takes a type that it does not list. */
   readonly isFallbackFor?: ((type: string) => boolean) | undefined;
-  /** Running tasks, those proposed but not yet committed included. */
+  /** Running tasks, including uncommitted assignments. */
   readonly running: number;
-  /** How long it takes for each type, beside the other nodes. */
+  /** Service time per type, relative to the other nodes. */
   readonly pace: NodePace;
 }
 
-/** Whether a worker is given tasks of this queue; a node takes all. */
+/** Whether a worker serves the queue. Nodes serve all queues. */
 export function takesQueue({ hello }: Pick<Candidate, "hello">, queue: string): boolean {
   return hello.queues.length === 0 || hello.queues.includes(queue);
 }
@@ -83,7 +83,7 @@ export function isHeld({ types, heldTypes }: CandidateHello, type: string): bool
   return heldTypes.length > 0 && heldTypes.includes(types.includes(type) ? type : FALLBACK_TYPE);
 }
 
-/** Whether a node can run a task of this type with these requirements now, free or not. */
+/** Whether a node can currently run a task with this type and these requirements, ignoring free slots. */
 export function fits(worker: Handling, type: string, requires: readonly string[]): boolean {
   const { hello } = worker;
   if (!hasHandler(worker, type) || isHeld(hello, type)) return false;

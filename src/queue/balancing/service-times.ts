@@ -1,15 +1,18 @@
-// How long each node takes for each type of task, from the reports that the leader sees, and how it
-// compares to the other nodes. One for each leader's term: it is learnt anew by every leader.
+// Tracks each node's service time per task type from the reports that the leader receives, and compares the
+// nodes. Each leader starts from scratch.
 
-/** Weight of the newest attempt in a moving mean: one stall holds up all attempts of a node at once. */
+/**
+ * Weight of the newest attempt in the moving mean. It is small because one stall delays all of a node's
+ * attempts.
+ */
 const NEWEST_WEIGHT = 0.05;
 /** Attempts of a type on a node before its mean is trusted. */
 const MIN_ATTEMPTS = 20;
-/** Added to each mean: below this the clock's resolution and the event loop outweigh the node's speed. */
+/** Added to each mean. Below this, clock resolution and event loop delay outweigh the node's speed. */
 const NOISE_MS = 20;
-/** Two steps double a ratio. A step counts once it is made in full: a smaller difference is none. */
+/** Ratios are quantized to this many steps per doubling. Differences of less than a step are ignored. */
 const STEPS_PER_DOUBLING = 2;
-/** However slow a node is found, it goes on getting enough to show that it is better again. */
+/** Caps slowness, so that a slow node still gets enough tasks to show that it has recovered. */
 const MAX_STEPS = 6;
 
 /** A fallback worker can run any number of types. Beyond this many, the oldest is forgotten. */
@@ -27,15 +30,15 @@ export class NodePace {
   #overall = 1;
 
   /**
-   * How many times longer than the middle node this one takes for a type; where that is not known, for
-   * all types together. From 1/8 to 8; 1 while nothing is known.
+   * This node's service time for a type, relative to the median node. Falls back to `overall` if there are too
+   * few samples. Ranges from 1/8 to 8, and is 1 without data.
    */
   slowness(type: string): number {
     const mean = this.#means.get(type);
     return mean === undefined || mean.attempts < MIN_ATTEMPTS ? this.#overall : mean.slowness;
   }
 
-  /** The same over all its types. */
+  /** The geometric mean of the slowness over all types. */
   get overall(): number {
     return this.#overall;
   }
@@ -43,7 +46,7 @@ export class NodePace {
   /** @returns whether the mean of the type may have changed */
   took(type: string, durationMs: number, completed: boolean): boolean {
     let mean = this.#means.get(type);
-    // A failure that came soon says nothing of how fast the node is; one that took long does.
+    // A fast failure says nothing about the node's speed, but a slow one does.
     if (!completed && (mean === undefined || durationMs <= mean.ms)) return false;
     if (mean === undefined) {
       mean = { ms: 0, attempts: 0, slowness: 1 };
@@ -56,22 +59,20 @@ export class NodePace {
     return true;
   }
 
-  /** Milliseconds that an attempt of the type takes; undefined where too few were seen. */
+  /** The mean duration of the type's attempts. Undefined if there are too few samples. */
   meanMs(type: string): number | undefined {
     const mean = this.#means.get(type);
     return mean === undefined || mean.attempts < MIN_ATTEMPTS ? undefined : mean.ms;
   }
 
-  /**
-   * Holds the mean of a type against the middle node's, milliseconds; `slowness` changes with it.
-   */
+  /** Updates the type's slowness by comparing its mean with the median node's. */
   compare(type: string, middleMs: number): void {
     const mean = this.#means.get(type);
     if (mean === undefined) return;
     mean.slowness = stepped((mean.ms + NOISE_MS) / (middleMs + NOISE_MS));
   }
 
-  /** Sums the types up. */
+  /** Recomputes `overall`. */
   sumUp(): void {
     let logarithms = 0;
     let known = 0;
@@ -84,21 +85,21 @@ export class NodePace {
   }
 }
 
-/** Which types have new attempts, and what the middle node takes for them. */
+/** Compares the nodes' service times for the types that have new samples. */
 export class ServiceTimes {
   readonly #changed = new Set<string>();
 
-  /** An attempt of a node at a type has ended after `durationMs`. */
+  /** Records a finished attempt. */
   took(pace: NodePace, type: string, durationMs: number, completed: boolean): void {
     if (pace.took(type, durationMs, completed)) this.#changed.add(type);
   }
 
-  /** Compares the nodes anew. Called at a steady pace, so that a decision costs no comparison. */
+  /** Recomputes each node's slowness. Called periodically, so that assignments need no comparison. */
   compare(paces: readonly NodePace[]): void {
     if (this.#changed.size === 0) return;
     for (const type of this.#changed) {
       const means = paces.flatMap((pace) => pace.meanMs(type) ?? []).sort((a, b) => a - b);
-      // The lower one of two in the middle: of two nodes, the faster says what is usual.
+      // Use the lower median, so that the faster of two nodes is the baseline.
       const middleMs = means[(means.length - 1) >>> 1];
       if (middleMs !== undefined) for (const pace of paces) pace.compare(type, middleMs);
     }

@@ -1,5 +1,4 @@
-// What clients set for queues, as the leader takes it: checked, its defaults resolved, and put into
-// the log.
+// Validates queue settings from clients, applies their defaults and proposes them to the log.
 import {
   hasKeyLimits,
   keysNotSupported,
@@ -29,17 +28,20 @@ import {
   isEqualLimits,
 } from "../state/queue-table.js";
 
-/** Starts that the rate let through in this time may begin together: the log is written in batches. */
+/** The default burst covers this much time at the rate limit, because the log is written in batches. */
 const BURST_MS = 100;
-/** Changes that wait for the log. */
+/** Maximum changes waiting for the log. */
 const MAX_CHANGES_UNDER_WAY = 256;
 const RETRY_AFTER_MS = 1_000;
 
-/** The leader's operations, as the controls of queues use them. */
+/** The part of `Operations` that queue controls use. */
 export interface QueueOperations {
-  /** Resolves once the command is applied to the table, with what it answered the first time. */
+  /** Resolves once the command is applied. A repeated call gets the first call's response. */
   run(operation: Operation | undefined, kind: NonNullable<Command["kind"]>): Promise<Operated>;
-  /** As `run`, for a call that is refused now. @throws the error */
+  /**
+   * Like `run`, but records a rejection.
+   * @throws the error
+   */
   refuse(operation: Operation | undefined, error: QueueError): Promise<Operated>;
 }
 
@@ -63,7 +65,7 @@ export class QueueControls {
     this.#operations = operations;
   }
 
-  /** What is set for the queue: the defaults where nothing is. */
+  /** The queue's settings, or the defaults if it has none. */
   get(name: string): Controls {
     return (
       this.#table.get(name) ?? { name, paused: false, limits: NO_LIMITS, configured: undefined }
@@ -136,7 +138,7 @@ function full(): QueueError {
 }
 
 /**
- * With every default in place.
+ * Validates the limits and applies the defaults.
  * @throws QueueError "invalid_field"
  */
 function resolvedLimits(limits: QueueLimits = NO_LIMITS): QueueLimits {
@@ -177,13 +179,13 @@ function resolvedRate({ count, perMs, burst }: RateLimit, field: string): RateLi
   return { count, perMs, burst: burst === 0 ? ownBurst : burst };
 }
 
-// Limits of queues that the configuration gives. Each is put into the log once, when it has changed there: what
-// people set at run time holds until then, whoever leads.
+// Queue limits from the configuration are logged only when the configuration changes. Until then, limits set at
+// run time stay in effect, even across leader changes.
 
-/** The configuration says nothing of the queue any more. */
+/** Marks a queue that was removed from the configuration. */
 const NOTHING: QueueLimits = { ...NO_LIMITS, weight: 0 };
 
-/** What has to be put into the log, so that it follows the configuration. */
+/** Returns the commands that bring the queue table in line with the configuration. */
 export function configuredChanges(
   table: Pick<QueueTable, "get" | "all">,
   configuration: ReadonlyMap<string, QueueLimits>,
@@ -212,7 +214,7 @@ export function configuredChanges(
   }
   for (const { name, limits = NO_LIMITS, configured } of table.all()) {
     if (configured === undefined || configuration.has(name)) continue;
-    // What people have set since stays.
+    // Keep limits that were changed at run time.
     const isOwn = isEqualLimits(limits, configured);
     const emptyRules = {
       perKey: configured.perKey && NO_KEY_LIMITS,

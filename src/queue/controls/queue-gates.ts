@@ -1,5 +1,5 @@
-// Which queues may start a task now, as the leader foresees it: with every command and assignment
-// that it has proposed counted in, whether committed yet or not. One for each leader's term.
+// Decides which queues may start a task, based on the leader's speculative state. It counts every proposed
+// command and assignment, committed or not. Each leader term has its own instance.
 import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
 import type { ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import { waitUntilMs } from "../log-time/clocks.js";
@@ -8,13 +8,13 @@ import { QueueTable } from "../state/queue-table.js";
 import { NO_KEY } from "../task/backlog-query.js";
 import { PassingMap } from "../../platform/collections/passing-map.js";
 
-/** How a queue stands, for people. */
+/** A queue's current limits and usage, for diagnostics. */
 export interface QueueStanding {
   readonly paused: boolean;
   readonly running: number;
-  /** 0: any number. */
+  /** 0 means unlimited. */
   readonly concurrency: number;
-  /** From when on its rate lets the next task start; 0: at once. */
+  /** The earliest time at which the rate limit allows another start. 0 means immediately. */
   readonly nextStartMs: number;
 }
 
@@ -23,30 +23,33 @@ export interface KeyStanding extends Omit<QueueStanding, "paused"> {
   readonly isWaitingForRoom: boolean;
 }
 
-/** What the order of pending tasks depends on beside the tasks themselves. */
+/** The queue settings and limits that affect which pending task starts next. */
 export interface QueueGate {
   isPaused(queue: string): boolean;
-  /** From when on it may start a task; 0 for now, Infinity until a task of it ends or it is set anew. */
+  /**
+   * The earliest time at which the queue may start a task. 0 means now. Infinity means not until one of its
+   * tasks finishes or its settings change.
+   */
   opensAtMs(queue: string): number;
   /** As `opensAtMs`, for the limits of one key. */
   keyOpensAtMs(queue: string, key: string, nowMs: number): number;
   isOrdered(queue: string): boolean;
   weightOf(queue: string): number;
-  /** A task of the queue was given to a node by an entry of this time. */
+  /** Records that an entry with time `atMs` assigned one of the queue's tasks. */
   started(queue: string, atMs: number, key?: string): void;
 }
 
 export class QueueGates implements QueueGate {
   readonly #ahead = new QueueTable();
-  /** Running tasks by queue, those whose end is proposed not counted; never 0. */
+  /** Running tasks by queue, excluding those whose end is proposed. Zero counts are removed. */
   readonly #running = new Map<string, number>();
   /** The same by "<queue>:<key>". Also counted without a limit, because one can be set at any time. */
   readonly #runningByKey = new PassingMap<string, number>();
 
   /**
    * @param committed the table at the start of the term
-   * @param running every task that runs then: what is counted begins with it, so that no change of
-   *   leader can leave a slot of a queue taken for good
+   * @param running the tasks running at that time. Counts are rebuilt from them, so a leader change cannot leak
+   *   a queue's slot.
    */
   constructor(committed: QueueTable = new QueueTable(), running: Iterable<RunningTask> = []) {
     this.#ahead.restore(committed.toSnapshot());
@@ -92,7 +95,7 @@ export class QueueGates implements QueueGate {
   keyStandingOf(queue: string, key: string, nowMs: number): KeyStanding {
     const { keyRates } = this.#ahead;
     const rate = this.#ahead.limitsOf(queue).perKey?.rate;
-    // A full table allows no start that would sweep it.
+    // Sweep here, because a full table blocks the starts that would otherwise sweep it.
     keyRates.sweep(nowMs);
     return {
       running: this.#runningByKey.get(`${queue}:${key}`) ?? 0,
@@ -116,7 +119,7 @@ export class QueueGates implements QueueGate {
     return this.#ahead.limitsOf(queue).weight;
   }
 
-  /** Tasks of the queue that run, those whose end is proposed not counted. */
+  /** The queue's running tasks, excluding those whose end is proposed. */
   running(queue: string): number {
     return this.#running.get(queue) ?? 0;
   }
@@ -126,7 +129,7 @@ export class QueueGates implements QueueGate {
     this.#ahead.started(queue, atMs, key);
   }
 
-  /** The end of a running task is proposed. Returns whether its key drops below its concurrency limit. */
+  /** Records the proposed end of a running task. Returns whether its key drops below its concurrency limit. */
   ended(queue: string, key?: string): boolean {
     return this.#count(queue, key, -1) === this.#keyConcurrency(queue) - 1;
   }
@@ -141,7 +144,7 @@ export class QueueGates implements QueueGate {
     return addTo(this.#runningByKey, `${queue}:${key}`, -1) === this.#keyConcurrency(queue) - 1;
   }
 
-  /** The command is proposed with an entry of this time. */
+  /** Applies a command that is being proposed in an entry with time `atMs`. */
   configure(command: ConfigureQueueCommand, atMs: number): void {
     this.#ahead.configure(command, atMs);
   }
@@ -169,26 +172,24 @@ function addTo(
   return count;
 }
 
-// Whose turn it is among queues that all have work: stride scheduling (Waldspurger 1995). A queue of
-// weight 3 starts three tasks for each one of a queue of weight 1, however many either has waiting.
+// Shares starts among queues by stride scheduling (Waldspurger 1995). A queue of weight 3 starts three tasks
+// for each one from a queue of weight 1, regardless of their backlogs.
 
-/** Queues whose last turns are remembered; one that is forgotten comes in as if it were new. */
+/** Maximum queues whose virtual time is tracked. An evicted queue is treated as new. */
 const MAX_REMEMBERED = 8_192;
 
 export class FairShare {
-  /** Virtual time of a queue's next turn, those served longest ago first. */
+  /** Virtual time of each queue's next turn, least recently served first. */
   readonly #passes = new Map<string, number>();
-  /** Virtual time of the last turn; never goes back. */
+  /** Virtual time of the last turn. Never decreases. */
   #nowPass = 0;
 
-  /**
-   * The queue with the lowest is next. One that had nothing to run meanwhile has saved up nothing.
-   */
+  /** The queue with the lowest pass goes next. An idle queue accumulates no credit. */
   passOf(queue: string): number {
     return Math.max(this.#passes.get(queue) ?? 0, this.#nowPass);
   }
 
-  /** The queue had a turn: its next one comes 1 / weight later in virtual time. */
+  /** Records a turn, advancing the queue's virtual time by 1 / weight. */
   served(queue: string, weight: number): void {
     const pass = this.passOf(queue);
     this.#nowPass = pass;
@@ -200,14 +201,14 @@ export class FairShare {
   }
 }
 
-// One timer for the next moment at which a queue that its rate holds up may start a task.
+// A single timer for the next time at which a rate-limited queue may start a task.
 
 export class QueueAlarm {
   readonly #ring: () => void;
   #timer: NodeJS.Timeout | undefined;
   #setForMs = Infinity;
 
-  /** @param ring called when the time has come, or earlier: whoever hears it looks at the clock */
+  /** @param ring may be called early, so it must check the clock */
   constructor(ring: () => void) {
     this.#ring = ring;
   }

@@ -1,4 +1,4 @@
-// What the leader still takes: past these bounds a call is refused, so that nothing grows without end.
+// Admission control. The leader rejects calls beyond these limits, so that memory use stays bounded.
 import { QueueError } from "../../contract/errors.js";
 import type { CountedLog } from "./counted-log.js";
 import type { EntryProposer } from "./entry-proposer.js";
@@ -10,7 +10,7 @@ import {
   type OperationTable,
 } from "../state/operation-table.js";
 
-/** Operations of clients that wait for the log or for Redis; past it one is refused. */
+/** Maximum client operations waiting for the log or for Redis. */
 const MAX_OPERATIONS_UNDER_WAY = 20_000;
 const RETRY_AFTER_MS = 1_000;
 
@@ -19,9 +19,9 @@ export interface AdmissionParts {
   readonly memory: Pick<MemoryMonitor, "fullReason">;
   readonly proposer: Pick<EntryProposer, "waitingOperations">;
   readonly speculativeState: Pick<SpeculativeState, "operationsUnderWay">;
-  /** The calls that are remembered until their expiry. */
+  /** The idempotency table, which remembers calls until they expire. */
   readonly operations: Pick<OperationTable, "size" | "sizeBytes">;
-  /** Committed work that may wait for Redis. */
+  /** Maximum size of the committed work waiting for Redis. */
   readonly maxUnappliedBytes: number;
 }
 
@@ -44,14 +44,17 @@ export class Admission {
     this.#rejectUnapplied();
   }
 
-  /** An operation of a client. @throws QueueError "overloaded" */
+  /**
+   * Admits a client operation.
+   * @throws QueueError "overloaded"
+   */
   admitOperation(): void {
     const { proposer, speculativeState, operations } = this.#parts;
     const underWay = proposer.waitingOperations + speculativeState.operationsUnderWay;
     if (underWay >= MAX_OPERATIONS_UNDER_WAY) {
       throw overloaded(`${underWay} client changes are in flight`);
     }
-    // None is forgotten before its expiry: it might be sent again.
+    // Operations cannot be evicted before they expire, because a client might resend them.
     if (operations.size + underWay >= MAX_OPERATIONS) {
       throw overloaded(
         `the idempotency table is full: ${operations.size} changes have not expired yet`,

@@ -1,4 +1,4 @@
-// Keeps the leader's pending tasks supplied from Redis, where the backlog waits.
+// Refills the leader's in-memory pending tasks from the backlog in Redis.
 import { type Line, PAUSE_PER_SKIP_MS } from "../pending/line.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import {
@@ -22,7 +22,7 @@ const ROUND_TRIP_COST = 100;
 const UNSERVED_CHECK_MS = 500;
 
 export interface BacklogReader {
-  /** What `read` reads; throws RedisUnavailable where what answers does not reflect the log up to `index`. */
+  /** Runs `read`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** The next line names. While the index is incomplete, it builds a part and returns "indexing". */
   pendingLines(after: string, limit: number): Promise<readonly string[] | "indexing">;
@@ -77,7 +77,7 @@ export class Backlog {
     );
   }
 
-  /** What Redis told may have been lost: it is read anew before it is trusted. */
+  /** Marks the in-memory state as stale. Redis is read again before it is trusted. */
   invalidate(): void {
     this.#open = false;
   }

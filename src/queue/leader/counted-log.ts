@@ -1,10 +1,10 @@
-// The log, with what it takes counted until Redis has it.
+// Wraps the log to count the bytes that Redis has not applied yet.
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { CommandLog, LogProposal } from "./entry-proposer.js";
 
 export class CountedLog implements CommandLog {
   readonly #log: CommandLog;
-  /** Bytes by entry, in the order of the log. The leader takes nothing new past a number of bytes. */
+  /** The size of each unapplied entry, in log order. Admission control limits the total. */
   readonly #unapplied: { readonly index: number; readonly bytes: number; readonly atMs: number }[] =
     [];
   #unappliedBytes = 0;
@@ -14,7 +14,7 @@ export class CountedLog implements CommandLog {
     this.#log = log;
   }
 
-  /** What was proposed and is not in Redis yet. */
+  /** Total size of the proposed entries that Redis has not applied. */
   get unappliedBytes(): number {
     return this.#unappliedBytes;
   }
@@ -46,7 +46,7 @@ export class CountedLog implements CommandLog {
     return proposal;
   }
 
-  /** Redis reflects the log up to here. */
+  /** Records that Redis has applied the log up to `index`. */
   redisReached(index: number): void {
     while ((this.#unapplied[0]?.index ?? Infinity) <= index) {
       const bytes = this.#unapplied.shift()?.bytes ?? 0;

@@ -1,20 +1,21 @@
-// When the next deadline passes, and which tasks are dead then. It looks when one passes, and each ten seconds
-// while there are any: running tasks also while Redis is away, the others as soon as Redis can tell.
+// Finds tasks that are past their deadline and proposes to mark them dead. It checks when a deadline passes,
+// and every ten seconds while any exist. Running tasks are checked even while Redis is unavailable. The others
+// require Redis.
 import type { StoredDeadlines } from "../redis/reader.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { waitUntilMs } from "../log-time/clocks.js";
 
-/** Tasks of one entry: about a millisecond of Redis's time. */
+/** Takes about a millisecond of Redis time per entry. */
 const MAX_OVERDUE_PER_ENTRY = 500;
-/** Wait before Redis is asked again that did not answer. */
+/** Delay before retrying a failed Redis read. */
 const RETRY_AFTER_MS = 1_000;
-/** Shortest time between two looks: what the first proposed may not be in the table yet. */
+/** Minimum time between checks, because the previous proposal may not be in the table yet. */
 const MIN_WAIT_MS = 5;
 
 export interface DeadlinesParts {
   /** Milliseconds since the epoch. */
   readonly now: () => number;
-  /** Rejects while Redis cannot tell. */
+  /** Rejects while Redis is unavailable. */
   readonly stored: (nowMs: number, limit: number) => Promise<StoredDeadlines>;
   readonly running: () => Iterable<RunningTask>;
   /** Resolves with the index of the committed command. */
@@ -25,14 +26,16 @@ export class Deadlines {
   readonly #parts: DeadlinesParts;
   #nextMs = Infinity;
   #timer: NodeJS.Timeout | undefined;
-  /** Entry that Redis has not applied yet: until then it would name the same tasks again. */
+  /**
+   * Index of an overdue command that Redis has not applied. Until it has, Redis would return the same tasks.
+   */
   #awaited = 0;
   #reached = 0;
-  /** Redis has to be asked for its deadlines as soon as it answers again. */
+  /** Whether deadlines must be reloaded from Redis as soon as it is available. */
   #isBlind = true;
   /** Newest entry that submits a task with a deadline. */
   #submittedAt = 0;
-  /** A deadline passed while Redis did not know all submissions yet: it is asked once it does. */
+  /** Check again once Redis reaches this index. The last check ran before Redis had all submissions. */
   #lookAgainAt = Infinity;
   #busy = false;
   #stopped = false;
@@ -46,7 +49,7 @@ export class Deadlines {
     clearTimeout(this.#timer);
   }
 
-  /** The entry at `index` submits a task whose deadline is then. */
+  /** Records that the entry at `index` submits a task with the deadline `atMs`. */
   expect(atMs: number, index: number): void {
     this.#submittedAt = Math.max(this.#submittedAt, index);
     if (atMs >= this.#nextMs) return;
@@ -54,12 +57,12 @@ export class Deadlines {
     this.#arm();
   }
 
-  /** Redis may know other deadlines than were seen here, as at the start of a term. */
+  /** Requests a reload of the deadlines from Redis, for example at the start of a term. */
   refresh(): void {
     this.#isBlind = true;
   }
 
-  /** Redis reflects the log up to here. */
+  /** Records that Redis has applied the log up to `index`. */
   redisReached(index: number): void {
     this.#reached = index;
     if (this.#awaited > 0 && index >= this.#awaited) {
@@ -91,11 +94,11 @@ export class Deadlines {
         const index = await this.#parts.propose([...overdue]);
         if (index > this.#reached) this.#awaited = index;
         else this.#nextMs = nowMs;
-        // One entry did not take them all: look again at once.
+        // The entry was full, so check again immediately.
         if (overdue.size >= MAX_OVERDUE_PER_ENTRY) this.#nextMs = nowMs;
       }
     } catch {
-      // The leader is closing: the next leader looks.
+      // The leader is closing. The next leader will check again.
     } finally {
       this.#busy = false;
       this.#arm();
@@ -103,8 +106,7 @@ export class Deadlines {
   }
 
   /**
-   * What Redis knows; nothing while it does not answer: running tasks are then all that is looked
-   * at.
+   * Reads deadlines from Redis. Returns none if Redis is unavailable, so that only running tasks are checked.
    */
   async #stored(nowMs: number): Promise<StoredDeadlines> {
     const nothing = { overdue: [], nextMs: undefined };
@@ -118,7 +120,7 @@ export class Deadlines {
     }
   }
 
-  /** Read again after each await: the leader may have closed meanwhile. */
+  /** Call after each await, because the leader may have closed in the meantime. */
   #hasStopped(): boolean {
     return this.#stopped;
   }

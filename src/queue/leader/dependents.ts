@@ -1,5 +1,5 @@
-// Deadlines, unique keys and dependencies as the leader follows them for one term: what Redis tells
-// of them becomes commands.
+// Handles deadlines, unique keys and dependencies for one leader term, turning outcomes from Redis into
+// commands.
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { StoredDeadlines } from "../redis/reader.js";
 import { Deadlines } from "./deadlines.js";
@@ -9,17 +9,17 @@ import { UniqueDecisions } from "./unique-decisions.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 
-/** Wait before Redis is asked again when the next scheduled task may run. */
+/** Delay before retrying a failed read of the next scheduled time. */
 const RETRY_AFTER_MS = 1_000;
-/** Tasks that one Settle looks at: some milliseconds of Redis's time. */
+/** Tasks per Settle command. Takes a few milliseconds of Redis time. */
 const MAX_SETTLED_PER_ENTRY = 500;
 
 export interface DependentsReader {
-  /** What `read` reads; rejects where what answers does not reflect the log up to `index`. */
+  /** Runs `read`. Rejects if Redis does not reflect the log up to `index`. */
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
-  /** Rejects while Redis cannot tell. */
+  /** Rejects while Redis is unavailable. */
   deadlines(nowMs: number, limit: number): Promise<StoredDeadlines>;
-  /** Whether a task has ended that others still wait for. */
+  /** Whether any finished task still has dependents waiting for it. */
   isSettling(): Promise<boolean>;
   nextScheduledAtMs(): Promise<number | undefined>;
 }
@@ -38,7 +38,7 @@ export class Dependents {
   readonly decisions: UniqueDecisions;
   readonly #deadlines: Deadlines;
   #isSettling = false;
-  /** Entry of the Settle that Redis has not applied yet; Infinity while it is being proposed. */
+  /** Index of the Settle command that Redis has not applied yet. Infinity while it is being proposed. */
   #settlesAt: number | undefined;
   #reached = 0;
   #lookAgain: NodeJS.Timeout | undefined;
@@ -62,26 +62,29 @@ export class Dependents {
     this.decisions.close();
   }
 
-  /** Tasks that an entry submits. */
+  /** Registers the deadlines of the tasks that an entry submits. */
   expect({ tasks, index }: ProposedTasks): void {
     for (const task of tasks) {
       if (task.deadlineMs > 0) this.#deadlines.expect(deadlineAtMs(task), index);
     }
   }
 
-  /** What Redis tells for the first time. */
+  /** Handles a new outcome from Redis. */
   learn(outcome: ApplyOutcome): void {
     this.decisions.told(outcome);
     if (outcome.settling.length > 0) this.#isSettling = true;
   }
 
-  /** Redis is read anew. @throws RedisUnavailable */
+  /**
+   * Reloads state from Redis.
+   * @throws RedisUnavailable
+   */
   async opened(): Promise<void> {
     this.#deadlines.refresh();
     if (await this.#read((reader) => reader.isSettling())) this.#isSettling = true;
   }
 
-  /** Redis reflects the log up to here. */
+  /** Records that Redis has applied the log up to `index`. */
   redisReached(index: number): void {
     this.#reached = index;
     this.decisions.redisReached(index);
@@ -97,7 +100,7 @@ export class Dependents {
     this.#settle();
   }
 
-  /** Tasks that waited for others may be scheduled now, as only Redis knows. */
+  /** Reads the next scheduled time. Released dependents may have become scheduled, which only Redis knows. */
   async #lookAtSchedule(): Promise<void> {
     clearTimeout(this.#lookAgain);
     try {
@@ -124,7 +127,7 @@ export class Dependents {
         this.#settlesAt = index;
         if (index <= this.#reached) this.#goOn();
       },
-      // The leader is closing: the next leader finds what is left.
+      // The leader is closing. The next leader settles the rest.
       () => (this.#settlesAt = undefined),
     );
   }

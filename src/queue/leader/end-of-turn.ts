@@ -1,4 +1,4 @@
-// What is done once, at the end of a turn of the event loop, with all that the turn has gathered.
+// Runs a callback once at the end of an event loop turn, to batch that turn's work.
 export class EndOfTurn {
   readonly #run: () => void;
   #due: NodeJS.Immediate | undefined;
@@ -8,7 +8,7 @@ export class EndOfTurn {
     this.#run = run;
   }
 
-  /** There is something to do: once, however often it is asked for in this turn. */
+  /** Schedules the callback. Requests within one turn are coalesced. */
   request(): void {
     if (this.#stopped) return;
     this.#due ??= setImmediate(() => {
@@ -17,7 +17,7 @@ export class EndOfTurn {
     });
   }
 
-  /** For good. */
+  /** Cancels the callback permanently. */
   stop(): void {
     this.#stopped = true;
     clearImmediate(this.#due);

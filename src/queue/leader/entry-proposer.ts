@@ -1,5 +1,5 @@
-// The leader's end of the log for one term: it gathers submissions, reports and losses into log
-// entries, and hands pending tasks to free slots as it writes them.
+// Builds and proposes log entries for one leader term. It batches submissions, reports and losses, and assigns
+// pending tasks to free slots as it builds each entry.
 import type {
   Command,
   CommandBatch,
@@ -30,16 +30,18 @@ import { encodeBatch } from "../state/entry-codec.js";
 import { SPOKEN_VERSION } from "../state/mesh-version.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
-/** Entries under way to the quorum; what comes meanwhile joins the next one. */
+/** Maximum uncommitted entries. Work that arrives in the meantime joins the next entry. */
 const MAX_ENTRIES_IN_FLIGHT = 4;
 /**
- * Submitted tasks that are under way for each that runs, while tasks end: reports wait behind them, and slots with
- * the reports. With more, hardly a task completes while clients submit as fast as they can; with fewer, clients
- * wait. `npm run bench -- overload`
+ * Submissions in flight per running task, while tasks are finishing. Reports queue behind submissions, which
+ * delays the reuse of slots. A higher value starves completions under overload, and a lower one makes clients
+ * wait. See `npm run bench -- overload`.
  */
 const SUBMITS_PER_RUNNING = 2;
 const LEAST_SUBMITS_IN_FLIGHT = 100;
-/** Entries behind one that ends a task in which others are likely to end soon. */
+/**
+ * The submission limit applies for this many entries after a task finishes, because more are likely to follow.
+ */
 const ENTRIES_BESIDE_ENDS = 16;
 /** The time for a nearby client to receive a response and submit again. */
 const NEXT_SUBMISSION_MS = 3;
@@ -50,13 +52,13 @@ export type LogProposal =
   | { readonly kind: "accepted"; readonly index: number; readonly committed: Promise<void> }
   | { readonly kind: "refused"; readonly reason: string };
 
-/** The leader's end of the log. */
+/** The leader's interface for appending to the log. */
 export interface CommandLog {
   /** Index that the next proposal will get. */
   nextIndex(): number;
-  /** False while proposals would be refused and may be taken later. */
+  /** False while the log is temporarily rejecting proposals. */
   writable(): boolean;
-  /** @param batch what `data` decodes to: whoever applies the entry here need not decode it */
+  /** @param batch the decoded form of `data`, so that this node need not decode the entry to apply it */
   propose(data: Uint8Array, batch: CommandBatch): LogProposal;
 }
 
@@ -71,17 +73,17 @@ export interface EntryProposerParts {
   /** Default: a resumed task goes to any worker. */
   readonly affinity?: Affinity;
   readonly promotions: PromotionClock;
-  /** Told why tasks were given to the nodes that they were given to. */
+  /** Records why each task was assigned to its node. */
   readonly placements: Placements;
-  /** For what handlers are given and give back. Default: it goes into the log as it is. */
+  /** Encrypts task data and results. Default: no encryption. */
   readonly seals?: Seals | undefined;
   /** The active mesh version. Default: the latest. */
   readonly version?: (() => number) | undefined;
-  /** At its end `propose` is to be called. */
+  /** Its callback must call `propose`. */
   readonly turn: EndOfTurn;
-  /** Milliseconds since the epoch, never going back. */
+  /** Milliseconds since the epoch. Never decreases. */
   readonly now: () => number;
-  /** Called once, when the proposer can no longer trust its picture; it has closed itself by then. */
+  /** Called once if the speculative state becomes invalid. The proposer has already closed. */
   readonly onLost: (reason: string) => void;
 }
 
@@ -106,7 +108,7 @@ export class EntryProposer {
   #entriesSinceEnd = ENTRIES_BESIDE_ENDS;
   /** What held results wait for: the submissions in flight to commit, and then a timer. */
   #resultWait: "none" | "commit" | "over" | NodeJS.Timeout = "none";
-  /** These resolve when the latest of their kind is committed or lost. */
+  /** These resolve when the latest submission with dependencies, or the latest expiry, is committed or lost. */
   #lastDependents: Promise<unknown> | undefined;
   #lastExpiry: Promise<unknown> | undefined;
   #closed = false;
@@ -161,29 +163,29 @@ export class EntryProposer {
     return this.#add(() => this.#outgoing.recordSteps(steps));
   }
 
-  /** Resolves with the index of the committed command; the table of operations knows what came of it. */
+  /** Resolves with the index of the committed command. The operation table holds its outcome. */
   operate(operate: OperateCommand): Promise<number> {
     return this.#add(() => this.#outgoing.operate(operate));
   }
 
-  /** Resolves with the index of the committed command, of a kind that no picture here depends on. */
+  /** Proposes a command that needs no special handling here. Resolves with its committed index. */
   command(kind: NonNullable<Command["kind"]>): Promise<number> {
     return this.#add(() => this.#outgoing.other({ kind }));
   }
 
-  /** Submits occurrences of schedules, each noted in the very entry that submits it. */
+  /** Submits schedule occurrences. Each is recorded in the same entry that submits its task. */
   fire(fires: readonly Fire[]): void {
     if (this.#closed) return;
     this.#outgoing.fire(fires);
     this.#parts.turn.request();
   }
 
-  /** Occurrences of the schedule that are in no entry yet will be in none. */
+  /** Drops the schedule's occurrences that are not in an entry yet. */
   dropFires(schedule: string): void {
     this.#outgoing.dropFires(schedule);
   }
 
-  /** Ends an attempt, unless its fence is old or its end is proposed already. */
+  /** Finishes an attempt. Returns false if its fence is stale or its end is already proposed. */
   finish(finish: Finish): boolean {
     if (this.#closed || !this.#parts.speculativeState.finishing(finish)) return false;
     this.#outgoing.finish(finish);
@@ -192,7 +194,7 @@ export class EntryProposer {
     return true;
   }
 
-  /** Takes a task away from its node, unless its fence is old or its end is proposed already. */
+  /** Releases a task from its node. Returns false if its fence is stale or its end is already proposed. */
   release(release: Release): boolean {
     if (this.#closed || !this.#parts.speculativeState.releasing(release)) return false;
     this.#outgoing.release(release);
@@ -201,7 +203,7 @@ export class EntryProposer {
   }
 
   /**
-   * Proposes one entry of what waits and of what can be given to nodes, if the log takes one now.
+   * Proposes one entry with the waiting commands and new assignments, if the log can accept it.
    *
    * @returns the tasks that it submits
    */
@@ -268,7 +270,7 @@ export class EntryProposer {
     this.#resultWait = next;
   }
 
-  /** Submitted tasks that the next entry may have, as far as it does not hold up others. */
+  /** How many submissions the next entry may hold without delaying reports. */
   #roomForSubmits(): number {
     if (this.#entriesSinceEnd >= ENTRIES_BESIDE_ENDS) return Infinity;
     const most = SUBMITS_PER_RUNNING * this.#parts.speculativeState.running;
@@ -341,7 +343,7 @@ export class EntryProposer {
 
   #lose(reason: string): void {
     if (this.#closed) return;
-    // What is in no entry yet was surely not kept.
+    // Commands that are not in an entry yet have definitely had no effect.
     this.close(new QueueError("not_leader", `the leader is closed: ${reason}`));
     this.#parts.onLost(reason);
   }

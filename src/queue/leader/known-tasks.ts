@@ -1,5 +1,4 @@
-// Recognises submissions that were sent before: by what is under way, by the log's recent part, and by
-// Redis where these may not suffice.
+// Detects duplicate submissions. It checks those in flight, then the recent log, and then Redis if necessary.
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
 import { isUnserved } from "../redis/errors.js";
@@ -9,9 +8,9 @@ import type { EntryProposer } from "./entry-proposer.js";
 import type { SpeculativeState } from "./speculative-state.js";
 
 export interface SubmissionReader {
-  /** What `read` reads; throws RedisUnavailable where what answers does not reflect the log up to `index`. */
+  /** Runs `read`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
-  /** Tasks that have not ended, by the unique key that they hold. */
+  /** The unfinished task that holds each unique key. */
   holders(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>>;
   /** By the ID of each submission, the newest task that has its unique key, finished or not. */
   newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>>;
@@ -20,14 +19,14 @@ export interface SubmissionReader {
   idempotent(keys: readonly string[], atMs: number): Promise<ReadonlyMap<string, string>>;
 }
 
-/** How far Redis may be trusted. */
+/** Reports how much of the log Redis has applied. */
 export interface ReadableRedis {
   /**
-   * Log index that Redis reflects where it is written.
-   * @throws RedisUnavailable unless it shows what earlier leaders acknowledged
+   * The log index that the Redis primary has applied.
+   * @throws RedisUnavailable unless it has everything that earlier leaders acknowledged
    */
   readableIndex(): number;
-  /** True once Redis reflects the log up to `index`; false where it does not in time. */
+  /** Resolves with true once Redis has applied the log up to `index`, or false on timeout. */
   reached(index: number): Promise<boolean>;
   /** Resolves when a new leader can read Redis, or has waited long enough for that. */
   caughtUp(): Promise<void>;
@@ -42,28 +41,28 @@ export interface KnownTasksParts {
   readonly now: () => number;
 }
 
-/** Under which entry submissions were committed. */
+/** The result of committing submissions. */
 export interface Proposed {
   readonly index: number;
-  /** Of those with a unique key: the task that it is, or why that is not known. */
+  /** For each submission with a unique key, the resulting task ID, or an error if that is unknown. */
   readonly decided: ReadonlyMap<string, string | QueueError>;
 }
 
-/** A task that is the one asked for, because it was submitted before. */
+/** An existing task that a submission duplicates. */
 export interface Known {
   readonly id: string;
   readonly definition: TaskDefinition | undefined;
-  /** Redis told of it. */
+  /** Whether the task was found in Redis. */
   readonly isStored?: boolean;
-  /** Resolves once it is committed; undefined where it was long since. */
+  /** Resolves once the task is committed, with undefined if it already was. */
   readonly committed: Promise<Proposed | undefined>;
 }
 
-/** What Redis knows of submissions. */
+/** The results of looking up submissions in Redis. */
 export interface LookedUp {
   /** Undefined if Redis was needed and did not respond. */
   readonly stored: ReadonlySet<string> | undefined;
-  /** Undefined where Redis is needed to know, and does not answer. */
+  /** Undefined if Redis was needed and did not respond. */
   readonly keys: ReadonlyMap<string, string> | undefined;
   readonly holders: ReadonlyMap<string, string> | undefined;
   /** For the submissions that also match finished tasks, by their ID. */
@@ -74,7 +73,7 @@ export interface LookedUp {
 
 const COMMITTED = Promise.resolve(undefined);
 
-/** Of submissions that name nothing which Redis alone may know. */
+/** The result for submissions that need no Redis lookup. */
 const NOTHING_LOOKED_UP: LookedUp = {
   stored: new Set(),
   keys: new Map(),
@@ -86,8 +85,8 @@ const NOTHING_LOOKED_UP: LookedUp = {
 export class KnownTasks {
   readonly #parts: KnownTasksParts;
   /**
-   * What is being proposed, by id and by idempotency key: a second one waits for the first. Bounded by
-   * what the leader lets wait for the log.
+   * Submissions in flight, by ID and by idempotency key. A duplicate waits for the original. Bounded by
+   * admission control.
    */
   readonly #underWayById = new Map<string, Known>();
   readonly #underWayByKey = new Map<string, Known>();
@@ -96,7 +95,7 @@ export class KnownTasks {
     this.#parts = parts;
   }
 
-  /** A new task is being proposed. */
+  /** Registers a task that is being proposed. */
   begin(definition: TaskDefinition, committed: Promise<Proposed>): void {
     const { id } = definition;
     const idempotencyKey = idempotencyKeyOf(definition);
@@ -105,7 +104,7 @@ export class KnownTasks {
     if (idempotencyKey !== "") this.#underWayByKey.set(idempotencyKey, known);
   }
 
-  /** It is committed, or lost. */
+  /** Unregisters a task once its proposal is committed or lost. */
   end(definition: TaskDefinition): void {
     this.#underWayById.delete(definition.id);
     this.#underWayByKey.delete(idempotencyKeyOf(definition));
@@ -117,7 +116,7 @@ export class KnownTasks {
   }
 
   /**
-   * What Redis knows of submissions: asked only where the log's recent part may not suffice.
+   * Looks up submissions in Redis, if the recent log may not be enough.
    * @param matchingFinished those whose unique key also matches finished tasks. Applying the log cannot decide
    *   that, because a restored Redis may hold other finished tasks.
    */
@@ -175,14 +174,14 @@ export class KnownTasks {
     return exists;
   }
 
-  /** The task that a submission is and that is being proposed. */
+  /** Returns the task in flight that a submission duplicates, if any. */
   underWay(definition: TaskDefinition): Known | undefined {
     const idempotencyKey = idempotencyKeyOf(definition);
     const ofKey = idempotencyKey === "" ? undefined : this.#underWayByKey.get(idempotencyKey);
     return this.#underWayById.get(definition.id) ?? ofKey;
   }
 
-  /** The task that a submission is, as far as is known without Redis. */
+  /** Returns the task that a submission duplicates, if it can be found without Redis. */
   recent(asked: TaskDefinition): Known | undefined {
     const underWay = this.underWay(asked);
     if (underWay !== undefined) return underWay;
@@ -191,16 +190,16 @@ export class KnownTasks {
     const { definitions, speculativeState, now } = this.#parts;
     const ofKey = idempotencyKey === "" ? undefined : definitions.ofKey(idempotencyKey, now());
     const definition = definitions.get(id) ?? ofKey;
-    // The log does not tell whether one with a unique or debounce key became a task: Redis does.
+    // Only Redis knows whether a submission with a unique or debounce key created a task.
     if (definition !== undefined && !mayMatchExisting(definition)) {
       return { id: definition.id, definition, committed: COMMITTED };
     }
-    // Its definition may be forgotten long since: a second one must not be made all the same.
+    // The definition may have been evicted, but a task in memory must still not be duplicated.
     if (!speculativeState.isInMemory(id)) return undefined;
     return { id, definition: undefined, committed: COMMITTED };
   }
 
-  /** The task that a submission is, where it is not new. */
+  /** Returns the task that a submission duplicates, or undefined if it is new. */
   known(
     definition: TaskDefinition,
     { stored, keys, holders, retained }: LookedUp,
@@ -220,10 +219,10 @@ export class KnownTasks {
   }
 
   /**
-   * Why a submission that is not known is refused: a key that may have been used before might become
-   * two tasks, and what it waits for must be there.
+   * Returns the reason to reject a new submission, if any. A key that cannot be looked up might create a
+   * duplicate task, and all dependencies must exist.
    *
-   * @param before items of the same request that come first
+   * @param before the earlier items of the same request
    */
   rejectionOf(
     { idempotencyKey, uniqueKey, debounce, after, parent, joinsParent }: TaskDefinition,
@@ -270,7 +269,7 @@ export class KnownTasks {
     return this.#isKnown(id) && (speculativeState.isInMemory(id) || !definitions.mayBeRemoved(id));
   }
 
-  /** Whether there is a task with this id, as far as is known without Redis. */
+  /** Whether the task is known to exist without asking Redis. */
   #isKnown(id: string): boolean {
     const { speculativeState, definitions } = this.#parts;
     if (this.#underWayById.has(id) || speculativeState.isInMemory(id)) return true;
@@ -279,15 +278,15 @@ export class KnownTasks {
   }
 
   /**
-   * The same ids may have been acknowledged by an earlier leader. Without Redis the log's recent
-   * part must do: it holds far more than a client's retries span.
+   * Looks up IDs that an earlier leader may have acknowledged. Without Redis, the recent log has to suffice. It
+   * covers far more time than a client's retries.
    */
   #storedIds(definitions: readonly TaskDefinition[]): Promise<ReadonlySet<string> | undefined> {
     const ids = definitions.map(({ id }) => id);
     return this.#read(() => this.#parts.reader.existing(ids));
   }
 
-  /** Undefined where Redis is needed to know, and does not answer. */
+  /** Undefined if Redis was needed and did not respond. */
   async #asked<Name, T>(
     names: readonly Name[],
     nothing: T,
@@ -296,7 +295,7 @@ export class KnownTasks {
     return names.length === 0 ? nothing : this.#read(() => ask(names));
   }
 
-  /** Undefined where Redis does not answer, also where it is behind what was written. */
+  /** Undefined if Redis is unavailable or has lost writes. */
   async #read<T>(read: () => Promise<T>): Promise<T | undefined> {
     const { reader, progress } = this.#parts;
     try {
@@ -308,7 +307,7 @@ export class KnownTasks {
   }
 }
 
-/** Whether it has a key, or waits for tasks, that may be known from long ago. */
+/** Whether the task has a key or dependencies, which may refer to tasks older than the recent log. */
 function namesOthers(task: TaskDefinition): boolean {
   return task.idempotencyKey !== "" || mayMatchExisting(task) || task.after.length > 0;
 }

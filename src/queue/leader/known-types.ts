@@ -1,4 +1,4 @@
-// Which task types are accepted: those that a live worker handles or that the mesh remembers. After an
+// Decides which task types are accepted: those that a live worker handles or that the mesh remembers. After an
 // election or a disconnect, workers get a moment to attach before any other type is rejected.
 import { noLongerLeading } from "../../contract/errors.js";
 import { DEFAULT_QUEUE, isExternalWorker } from "../../contract/input/identifiers.js";
@@ -9,10 +9,10 @@ import { FALLBACK_SINCE, TYPES_SINCE } from "../state/mesh-version.js";
 import { MAX_REMEMBERED_TYPES, TypeTable } from "../state/type-table.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 
-/** By then every live node has attached to its leader, and a type that none handles is unknown. */
+/** Time for every live node to attach to the leader. After that, a type without a handler is unknown. */
 const KNOWN_AFTER_MS = 1_500;
 
-/** Types that a refusal names. */
+/** Maximum types listed in a rejection. */
 const MAX_NAMED_TYPES = 20;
 
 /** Character comparisons per second for suggestions, so that a batch of bad names cannot stall the leader. */
@@ -28,9 +28,9 @@ const isType = (name: string): boolean => !name.startsWith(FALLBACK_PREFIX);
 export interface KnownTypesParts {
   readonly workers: Pick<WorkerDirectory, "handles" | "types">;
   readonly remembered?: Pick<TypeRecorder, "has" | "names"> | undefined;
-  /** Whether tasks of a type that no node handles are taken, too. */
+  /** Whether to accept types that no node handles. */
   readonly acceptUnknown: boolean;
-  /** Milliseconds of a clock that never jumps. */
+  /** Monotonic time in milliseconds. */
   readonly monotonicMs: () => number;
 }
 
@@ -40,7 +40,7 @@ interface TypedSubmission {
   readonly acceptsUnknownType?: boolean | undefined;
 }
 
-/** What rejections are written from; rebuilt after a second, or when a worker attaches. */
+/** Cached data for rejection messages. Rebuilt after a second, or when a worker attaches. */
 interface Catalog {
   readonly types: readonly string[];
   readonly characters: number;
@@ -50,9 +50,9 @@ interface Catalog {
 
 export class KnownTypes {
   readonly #parts: KnownTypesParts;
-  /** Who waits for more workers to attach. */
+  /** Calls waiting for more workers to attach. */
   readonly #waiting = new Set<() => void>();
-  /** Since when no node has left. */
+  /** The time of the last detach, or the start of the term. */
   #steadySinceMs: number;
   #closed = false;
   #catalog: Catalog | undefined;
@@ -69,7 +69,7 @@ export class KnownTypes {
     return [fallbackRecord(), fallbackRecord(queue)].some((name) => remembered?.has(name) === true);
   }
 
-  /** What is wrong with a type that is not taken, and what there is. */
+  /** Explains why a type is rejected, and lists the known types. */
   whyNot(type: string): string {
     const catalog = this.#currentCatalog();
     const { types } = catalog;
@@ -91,19 +91,19 @@ export class KnownTypes {
     this.#wake();
   }
 
-  /** A worker has gone: to come back, to follow another leader, or for good. */
+  /** A worker has detached, possibly only for a moment. */
   detached(): void {
     this.#steadySinceMs = this.#parts.monotonicMs();
   }
 
-  /** This leader's term is over: what is known to the next one is not known here. */
+  /** Fails the waiting calls at the end of the term, because the next leader may know their types. */
   close(): void {
     this.#closed = true;
     this.#wake();
   }
 
   /**
-   * Resolves once every one of these types is taken, or surely unknown.
+   * Resolves once each type is either accepted or definitely unknown.
    * @throws QueueError "not_leader"
    */
   async settled(items: readonly TypedSubmission[]): Promise<void> {

@@ -1,4 +1,4 @@
-// What a leader is made of: its settings, and what it needs of the log, Redis and the node.
+// The leader's settings and its dependencies on the log, Redis and the node.
 import type { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
@@ -26,7 +26,7 @@ import type { Seals } from "../../security/encryption/seals.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 export interface LeaderSettings {
-  /** The short lease: that of workers that ask for no other. */
+  /** The short lease, used for workers that do not request another. */
   readonly leaseMs: number;
   /** The default long lease. */
   readonly longLeaseMs: number;
@@ -36,14 +36,14 @@ export interface LeaderSettings {
   readonly prefetch?: boolean;
   readonly losses: LossRules;
   readonly acceptUnknownTypes: boolean;
-  /** Committed work that waits for Redis; past it a submission is refused. */
+  /** Maximum size of the committed work waiting for Redis. Beyond it, submissions are rejected. */
   readonly maxUnappliedBytes: number;
   readonly defaults: SubmissionDefaults;
   readonly retention: RetentionSettings;
   /** The wait after which a task shares in the starts of higher priorities; 0: never. */
   readonly agingMs: number;
   readonly balancer: BalancerSettings;
-  /** Limits that the configuration gives, by queue. Default: none. */
+  /** Queue limits from the configuration. Default: none. */
   readonly queues?: ReadonlyMap<string, QueueLimits>;
 }
 
@@ -60,19 +60,19 @@ export interface LeaderLogger {
 
 export interface LeaderParts {
   readonly settings: LeaderSettings;
-  /** Entry with which the term began: Redis must reflect it before it is trusted. */
+  /** The term's first entry. Redis is not trusted until it has applied it. */
   readonly startIndex: number;
   readonly log: CommandLog;
   readonly committedLog: CommittedLog;
   readonly applier: Applier;
-  /** Absent: a Redis that the log does not reach back to stays as it is. */
+  /** If absent, a Redis that is behind the start of the log is not restored. */
   readonly snapshots?: SnapshotRestorer;
   readonly reader: LeaderReader;
   readonly table: AssignmentTable;
   readonly schedules: ScheduleTable;
   readonly queues: QueueTable;
   readonly operations: OperationTable;
-  /** Default: no node is to leave. */
+  /** Default: no node is draining. */
   readonly drains?: DrainTable;
   /** Default: types are not remembered. */
   readonly types?: TypeTable;
@@ -83,33 +83,39 @@ export interface LeaderParts {
   /** Fences up to this index are from before a recovery. Default: there was none. */
   readonly recoveredIndex?: number | undefined;
   readonly definitions: DefinitionCache;
-  /** Log time, milliseconds since the epoch: it never goes back and never stands. */
+  /** Log time in milliseconds since the epoch. It never goes back or stops. */
   readonly now: () => number;
-  /** Milliseconds of a clock that never jumps, for leases. Default: that of the process. */
+  /** Monotonic time in milliseconds, for leases. Default: the process's clock. */
   readonly monotonicMs?: () => number;
   /** Added to timeouts for silence while the nodes are short of CPU time. Default: none. */
   readonly slackMs?: (() => number) | undefined;
-  /** For what handlers are given and give back. Default: it is kept as it is. */
+  /** Encrypts task data and results. Default: no encryption. */
   readonly seals?: Seals | undefined;
   /** Smaller in tests. */
   readonly pendingLimits?: PendingLimits;
   /** Tasks read from Redis at a time. */
   readonly backlogReadLimit?: number;
-  /** False while no node may be taken for lost, since this one may lead no more. Default: never. */
+  /**
+   * Returns false while this node may no longer be the leader, so no worker may be declared lost. Default:
+   * always true.
+   */
   readonly mayRelease?: () => boolean;
-  /** The version that the mesh speaks. Default: the latest. */
+  /** The active mesh version. Default: the latest. */
   readonly version?: () => number;
   readonly random: () => number;
   readonly refusal: (error: unknown) => SubmitTaskResult;
-  /** Shows how far running tasks have come. Default: nobody does. */
+  /** Stores the progress of running tasks. Default: it is discarded. */
   readonly keepProgress?: (all: readonly AttemptProgress[]) => void;
-  /** Keeps what handlers write down. Default: nobody does. */
+  /** Stores the log lines of handlers. Default: they are discarded. */
   readonly keepLines?: (all: readonly AttemptLines[]) => void;
   /** W3C traceparent of a task that a schedule submits. Default: none. */
   readonly traceOf?: ((task: TaskDefinition) => string) | undefined;
   /** Called when a step has been stored for the first time. */
   readonly onStep?: ((step: StepWrite) => void) | undefined;
   readonly logger: LeaderLogger;
-  /** The picture can no longer be trusted: close this leader; begin anew where the node still leads. */
+  /**
+   * Called if the speculative state becomes invalid. Close this leader, and create a new one if the node still
+   * leads.
+   */
   readonly onLost: (reason: string) => void;
 }

@@ -1,5 +1,5 @@
-// What a node does while it leads: the proposer, the backlog, the workers' leases and Redis, put
-// together for one term and taken apart at its end.
+// The queue's leader. It wires together the proposer, the backlog, worker leases and Redis sync for one term,
+// and shuts them down when the term ends.
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
@@ -48,7 +48,7 @@ import { StepRecorder } from "./step-recorder.js";
 import { SuspensionRecoverer } from "./suspension-recoverer.js";
 import { ResumableSuspensions } from "../state/resumable-suspensions.js";
 
-/** How often silent nodes are looked for. */
+/** Interval of the periodic checks, such as for expired leases. */
 const SWEEP_MS = 100;
 
 export type { LeaderLogger, LeaderParts, LeaderReader, LeaderSettings } from "./leader-parts.js";
@@ -74,7 +74,7 @@ export class QueueLeader {
   readonly #recorder: TypeRecorder | undefined;
   readonly #backlog: Backlog;
   readonly #turn = new EndOfTurn(() => this.#propose());
-  /** Redis comes last: who waits for an entry is answered before, and the news of its commit handed on. */
+  /** Redis is written last, after callers have their responses and the commit notices are sent. */
   readonly #redisTurn = new EndOfTurn(() => this.#sync.wake());
   /** Indexes of the uncommitted entries whose write to Redis may wait. */
   readonly #deferrable = new Set<number>();
@@ -222,7 +222,7 @@ export class QueueLeader {
     }, SWEEP_MS);
   }
 
-  /** Refuses what waits, and ends the writing to Redis. */
+  /** Rejects waiting calls and stops writing to Redis. */
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
@@ -289,8 +289,8 @@ export class QueueLeader {
   }
 
   /**
-   * No more work for the process of the node that was started then, 0 for whatever ran until now.
-   * Resolves when that is committed.
+   * Stops assigning work to the node's process that started at `startedAtMs`. 0 means any process that has run
+   * until now. Resolves on commit.
    */
   async drain(
     operation: Operation | undefined,
@@ -302,7 +302,7 @@ export class QueueLeader {
     if (isFirst) this.workers.drain(nodeId);
   }
 
-  /** A committed entry was applied to the table. */
+  /** Called after a committed entry is applied to the table. */
   committed(changes: readonly QueueChange[]): void {
     this.#speculativeState.committed(changes);
     this.#credit.committed(changes);
@@ -317,7 +317,7 @@ export class QueueLeader {
     else queueMicrotask(() => this.#redisTurn.request());
   }
 
-  /** Redis may answer again. */
+  /** Retries Redis immediately after a reconnect. */
   redisConnected(): void {
     this.#sync.retryNow();
   }
@@ -351,7 +351,7 @@ export class QueueLeader {
     if (version === this.#configuredVersion) return;
     this.#configuredVersion = version;
     for (const value of configuredChanges(queues, settings.queues ?? new Map(), version)) {
-      // The next leader looks again.
+      // If this fails, the next leader proposes it again.
       this.command({ $case: "configureQueue", value }).catch(() => undefined);
     }
   }

@@ -1,4 +1,4 @@
-// Brings pending tasks and free slots together. It decides and occupies; proposing is the caller's.
+// Matches pending tasks to free slots. The caller proposes the resulting assignments.
 import type { AssignCommand, Assignment } from "../../gen/mesh/v1/command.js";
 import { QueueOpenings, type QueuedNeed } from "../balancing/openings.js";
 import { type BalancerPolicy, type Opening, fits, takesQueue } from "../balancing/policy.js";
@@ -8,14 +8,14 @@ import type { Affinity } from "./affinity.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 
-/** What was decided, one command per node that got work, and when there may be more to decide. */
+/** The result of matching, with one command per node that got work. */
 export interface Decision {
   readonly assigns: readonly AssignCommand[];
-  /** The nodes that there were to choose from, each with the slots that are left. */
+  /** The candidate nodes and their remaining slots. */
   readonly openings: readonly Opening[];
-  /** When a queue that is held up by its rate may start its next task; Infinity: none is. */
+  /** When a rate-limited queue may start its next task. Infinity if none is waiting. */
   readonly opensAtMs: number;
-  /** Tasks that would have been next, had their deadline not passed: no longer pending. */
+  /** Tasks that were next in line but past their deadline. They are no longer pending. */
   readonly overdue: readonly string[];
 }
 

@@ -1,5 +1,5 @@
-// Puts what clients ask for into the log, and tells what came of it: a call takes effect once, however
-// often it is sent, and not after its expiry (dissertation §6.3).
+// Logs client operations and returns their outcomes. An operation takes effect at most once, however often it
+// is sent, and never after it expires (dissertation §6.3).
 import { randomUUID } from "node:crypto";
 import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
@@ -21,14 +21,14 @@ export interface OperationsParts {
   readonly table: Pick<OperationTable, "get">;
   readonly proposer: Pick<EntryProposer, "operate">;
   readonly admission: Pick<Admission, "admitOperation">;
-  /** Milliseconds since the epoch, never behind the log. */
+  /** Milliseconds since the epoch, never earlier than the log's last entry. */
   readonly now: () => number;
 }
 
-/** What came of a call, at its first try or this one. */
+/** The outcome of an operation, from this try or an earlier one. */
 export interface Operated {
   readonly known: KnownOperation;
-  /** It took effect by this try. */
+  /** Whether this try was the one that took effect. */
   readonly isFirst: boolean;
 }
 
@@ -40,11 +40,10 @@ export class Operations {
   }
 
   /**
-   * Resolves once it is committed and applied here.
+   * Resolves once the operation is committed and applied locally.
    *
-   * @param note what the answer needs beside what the command does
-   * @throws QueueError "expired", "key_reused", "overloaded", "invalid_field", what an earlier try was
-   * refused with
+   * @param note extra data to store for the response
+   * @throws QueueError "expired", "key_reused", "overloaded", "invalid_field", or an earlier try's error
    */
   async run(
     operation: Operation | undefined,
@@ -57,8 +56,9 @@ export class Operations {
   }
 
   /**
-   * The call is refused by what is so at this moment: a copy of it must not be done later.
-   * @throws the error, or what came of an earlier try
+   * Logs a rejection that depends on the current state, so that a duplicate of the call cannot succeed later.
+   * If an earlier try succeeded, returns its outcome.
+   * @throws the error, or an earlier try's error
    */
   async refuse(operation: Operation | undefined, error: QueueError): Promise<Operated> {
     const { code, message, field = "" } = error;
@@ -138,6 +138,6 @@ function checked(operation: Operation | undefined, nowMs: number): Operation {
 
 function rejectionOf({ note }: KnownOperation): QueueError {
   const { code, message, field } = Problem.decode(note);
-  // Written by a leader of this mesh.
+  // The cast is safe because a leader of this mesh wrote the code.
   return new QueueError(code as QueueErrorCode, message, field === "" ? {} : { field });
 }

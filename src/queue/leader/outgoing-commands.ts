@@ -1,5 +1,5 @@
-// Commands that wait for the next log entry: proposals that arrive while a write is under way join
-// the next batch (group commit).
+// Buffers commands for the next log entry. Proposals that arrive during a write join the next batch (group
+// commit).
 import { QueueError } from "../../contract/errors.js";
 import type {
   Command,
@@ -14,21 +14,21 @@ import type { Fire } from "../schedules/schedule-clock.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 import { errorLength } from "../../contract/error-size.js";
 
-/** Bounds of one entry: it must fit a few times into one append message. */
+/** Limits per entry. Several entries must fit in one append message. */
 const MAX_SUBMITS = 2_000;
 const MAX_ENDINGS = 2_000;
 const MAX_STEPS = 2_000;
-/** Calls of clients. */
+/** Client operations. */
 const MAX_OPERATIONS = 2_000;
 /** Occurrences of schedules. */
 const MAX_FIRES = 500;
-/** Other commands; whoever makes them bounds their size. */
+/** Other commands. Their producers limit their size. */
 const MAX_OTHERS = 16;
 const MAX_TEXT = 512 * 1024;
 /** Text of results and errors that may wait for an entry before assignment pauses. */
 const MAX_WAITING_RESULT_TEXT = 2 * MAX_TEXT;
 
-/** What one entry takes along. */
+/** The contents of one entry. */
 export interface Outgoing {
   readonly submits: readonly TaskDefinition[];
   readonly steps: readonly StepWrite[];
@@ -36,9 +36,9 @@ export interface Outgoing {
   readonly releases: readonly Release[];
   /** The occurrences of schedules whose tasks are among `submits`. */
   readonly fires: readonly FireScheduleCommand[];
-  /** What clients ask for. */
+  /** Client operations. */
   readonly operations: readonly OperateCommand[];
-  /** Commands of other kinds, as they are. */
+  /** Other commands, passed through unchanged. */
   readonly others: readonly Command[];
   readonly waiting: readonly Waiting[];
 }
@@ -47,14 +47,14 @@ export class OutgoingCommands {
   readonly #submissions = new WaitingItems<TaskDefinition>();
   /** Submissions and steps are limited by the intake. */
   readonly #steps = new WaitingItems<StepWrite>();
-  /** Endings are bounded by the slots of the mesh: each ends a running attempt, once. */
+  /** Bounded by the mesh's slots, because each running attempt ends only once. */
   #finishes: Finish[] = [];
   #releases: Release[] = [];
   /** Limited by `Admission`. */
   #operations: Waiter<OperateCommand>[] = [];
-  /** Whoever proposes these has a bound of its own: a few, or 256, at a time. */
+  /** Each producer has its own limit, at most 256 at a time. */
   #others: Waiter<Command>[] = [];
-  /** Bounded by the clock of the schedules. */
+  /** Bounded by the schedule clock. */
   #fires: Fire[] = [];
 
   get empty(): boolean {
@@ -110,7 +110,7 @@ export class OutgoingCommands {
     return wait(this.#others, command);
   }
 
-  /** Each goes whole into one entry. */
+  /** An occurrence is never split across entries. */
   fire(fires: readonly Fire[]): void {
     this.#fires.push(...fires);
   }
@@ -128,9 +128,9 @@ export class OutgoingCommands {
   }
 
   /**
-   * Takes what fits into one entry, oldest first.
+   * Takes what fits in one entry, oldest first.
    *
-   * @param mostSubmits of the tasks that clients submit
+   * @param mostSubmits maximum tasks submitted by clients
    */
   take(mostSubmits: number): Outgoing {
     const most = Math.min(mostSubmits, MAX_SUBMITS);
@@ -155,7 +155,7 @@ export class OutgoingCommands {
     };
   }
 
-  /** Everything that still waits is refused. */
+  /** Rejects all waiting commands. */
   rejectAll(error: unknown): void {
     this.#submissions.rejectAll(error);
     this.#steps.rejectAll(error);
@@ -219,7 +219,7 @@ function schedulesChangedBy({ command }: OperateCommand): readonly (string | und
   return kind?.$case === "pauseSchedule" ? [kind.value.name] : [];
 }
 
-/** Length of what the client chose. */
+/** Total length of the task's client-supplied fields. */
 function textOfTask(task: TaskDefinition): number {
   const { data, type, requires, idempotencyKey, traceparent, uniqueKey, after } = task;
   const scope = task.adoptsWithin?.queues ?? [];
@@ -249,7 +249,7 @@ function textOfFinish({ outcome }: Finish): number {
   return errorLength(outcome.value.error);
 }
 
-/** Length of what the client chose. */
+/** Total length of the operation's client-supplied fields. */
 function textOfOperation({ operation, command, note }: OperateCommand): number {
   const own = (operation?.id.length ?? 0) + (operation?.fingerprint.length ?? 0) + note.length;
   const kind = command?.kind;
@@ -277,7 +277,7 @@ function textOfPut({ schedule }: PutScheduleCommand): number {
   return schedule.name.length + schedule.cron.length + textOfTask(schedule.task);
 }
 
-/** Takes the oldest that fit: at most so many, and one at least. */
+/** Takes the oldest items within `maxCount` and MAX_TEXT, but at least one. */
 function takeWithin<T>(queue: T[], maxCount: number, textOf: (one: T) => number): T[] {
   let taken = 0;
   let text = 0;
@@ -289,37 +289,36 @@ function takeWithin<T>(queue: T[], maxCount: number, textOf: (one: T) => number)
   return queue.splice(0, taken);
 }
 
-// Tasks or steps that wait for a log entry, in the order in which they came. Those of one call may be spread
-// over several entries.
+// Tasks or steps wait for a log entry in arrival order. One call's items may span several entries.
 
-/** What one entry takes along. */
+/** The items taken for one entry. */
 export interface TakenItems<Item> {
   readonly items: readonly Item[];
-  /** Of the calls whose last item is among these. */
+  /** The callers whose last item was taken. */
   readonly waiting: readonly Waiting[];
 }
 
 class WaitingItems<Item> {
   #calls: Waiter<readonly Item[]>[] = [];
-  /** Items of the oldest call that are in entries already. */
+  /** How many of the oldest call's items are already in entries. */
   #taken = 0;
   #count = 0;
 
-  /** Items, not calls. */
+  /** The number of items, not calls. */
   get count(): number {
     return this.#count;
   }
 
-  /** Resolves with the index of the entry that holds the last of them: all are committed with it. */
+  /** Resolves with the index of the entry that holds the last item, once all are committed. */
   add(items: readonly Item[]): Promise<number> {
     this.#count += items.length;
     return wait(this.#calls, items);
   }
 
   /**
-   * Takes the oldest items: at most `most`, and of at most so much text, but for a first one that is longer.
+   * Takes the oldest items, up to `most` items and `mostText` characters. The first item may exceed `mostText`.
    *
-   * @param textOf length of what the client chose
+   * @param textOf the length of an item's client-supplied fields
    */
   take(most: number, mostText: number, textOf: (item: Item) => number): TakenItems<Item> {
     const items: Item[] = [];
@@ -342,7 +341,7 @@ class WaitingItems<Item> {
     return { items, waiting };
   }
 
-  /** Refuses what waits; of a call that is in entries in part nobody knows what becomes. */
+  /** Rejects all waiting calls. The outcome of a partly proposed call is unknown. */
   rejectAll(error: unknown): void {
     const calls = this.#calls;
     const isInPart = this.#taken > 0;
@@ -361,9 +360,8 @@ function inPart(cause: unknown): QueueError {
   });
 }
 
-// Who waits for the entry that takes his command along.
 
-/** Someone waits to learn under which index a command was committed. */
+/** A caller waiting for the index at which its command commits. */
 export interface Waiting {
   readonly resolve: (index: number) => void;
   readonly reject: (error: unknown) => void;
@@ -374,7 +372,7 @@ export interface Waiter<T> {
   readonly waiting: Waiting;
 }
 
-/** Resolves with the index under which the value was committed. */
+/** Enqueues `value`, and resolves with the index at which it commits. */
 export function wait<T>(queue: Waiter<T>[], value: T): Promise<number> {
   return new Promise((resolve, reject) => {
     queue.push({ value, waiting: { resolve, reject } });

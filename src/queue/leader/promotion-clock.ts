@@ -1,5 +1,5 @@
-// When the next scheduled task is due. The leader proposes a promotion then, and again while more
-// are due; nothing looks at the schedule in between.
+// Tracks when the next scheduled task is due, so that the leader need not poll. The leader proposes a promotion
+// at that time, and repeats it while more tasks are due.
 import { waitUntilMs } from "../log-time/clocks.js";
 
 export class PromotionClock {
@@ -12,7 +12,7 @@ export class PromotionClock {
 
   /**
    * @param now milliseconds since the epoch
-   * @param onDue a promotion should be proposed
+   * @param onDue called when a promotion should be proposed
    */
   constructor(now: () => number, onDue: () => void) {
     this.#now = now;
@@ -26,7 +26,7 @@ export class PromotionClock {
     this.#arm();
   }
 
-  /** Whether to propose a promotion now; true once until `promoted`. */
+  /** Whether to propose a promotion now. Returns true only once until `promoted` is called. */
   take(nowMs: number): boolean {
     if (this.#underWay || this.#nextMs === undefined || this.#nextMs > nowMs) return false;
     this.#underWay = true;
@@ -35,9 +35,9 @@ export class PromotionClock {
   }
 
   /**
-   * The promotion under way was applied, or Redis was read anew.
+   * Call after the promotion in flight is applied, or after Redis is reloaded.
    *
-   * @param nextMs when the next scheduled task is due, as Redis knows it
+   * @param nextMs when the next scheduled task is due, according to Redis
    */
   promoted(nextMs: number | undefined): void {
     this.#underWay = false;
@@ -45,7 +45,7 @@ export class PromotionClock {
     this.#arm();
   }
 
-  /** For good: what is expected later arms no timer. */
+  /** Stops permanently. Later calls of `expect` start no timer. */
   stop(): void {
     this.#stopped = true;
     clearTimeout(this.#timer);

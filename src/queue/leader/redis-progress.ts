@@ -1,5 +1,5 @@
-// What the leader does as Redis gets on: it learns what only Redis could tell, lets go of what Redis
-// reflects by now, and reads the backlog. It also knows how far Redis may be trusted.
+// Tracks how much of the log Redis has applied. As Redis advances, it processes the outcomes, drops the
+// speculative state that Redis now reflects and reads the backlog.
 import type { DefinitionCache } from "../state/definition-cache.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
@@ -21,7 +21,7 @@ import type { PromotionClock } from "./promotion-clock.js";
 import type { CommittedLog, RedisSyncEvents, SyncState } from "./redis-sync.js";
 import type { Retention } from "./retention.js";
 
-/** How long Redis may take to apply what is committed. */
+/** How long to wait for Redis to apply a committed entry. */
 const REACH_MS = 2_000;
 
 interface Waiting {
@@ -30,7 +30,7 @@ interface Waiting {
 }
 
 export interface RedisProgressParts {
-  /** Entry with which the term began: Redis must reflect it before it is trusted. */
+  /** The term's first entry. Redis is not trusted until it has applied it. */
   readonly startIndex: number;
   readonly log: CountedLog;
   readonly committedLog: Pick<CommittedLog, "appliedIndex">;
@@ -61,14 +61,14 @@ export class RedisProgress implements RedisSyncEvents {
   readonly occurrences: OccurrenceResolver;
   readonly #parts: RedisProgressParts;
   /**
-   * Redis tells something new past this entry: where it stands before it, as when it lost writes, it
-   * shows tasks as pending that have been given away long since.
+   * Only outcomes after this index are new. A Redis that is behind it, for example after losing writes, shows
+   * tasks as pending that were already assigned.
    */
   #trustedFrom: number;
-  /** Where Redis stood when it was last heard of. */
+  /** The last known applied index of Redis. */
   #redisIndex = 0;
   #state: SyncState = { kind: "in-step" };
-  /** Bounded by the submissions under way. */
+  /** Bounded by the submissions in flight. */
   readonly #waiting = new Set<Waiting>();
   #closed = false;
   #caughtUp: Promise<void> | undefined;
@@ -93,8 +93,8 @@ export class RedisProgress implements RedisSyncEvents {
   }
 
   /**
-   * Log index that Redis reflects where it is written.
-   * @throws RedisUnavailable unless it shows what earlier leaders acknowledged
+   * The log index that the Redis primary has applied.
+   * @throws RedisUnavailable unless it has everything that earlier leaders acknowledged
    */
   readableIndex(): number {
     if (this.#state.kind !== "in-step") throw new RedisUnavailable(this.#state.reason);
@@ -102,7 +102,7 @@ export class RedisProgress implements RedisSyncEvents {
     return this.#redisIndex;
   }
 
-  /** True once Redis reflects the log up to `index`; false where it does not in two seconds. */
+  /** Resolves with true once Redis has applied the log up to `index`, or false after two seconds plus slack. */
   reached(index: number): Promise<boolean> {
     if (this.#redisIndex >= index || this.#closed) return Promise.resolve(!this.#closed);
     const { onAwaited, slackMs } = this.#parts;
@@ -130,7 +130,7 @@ export class RedisProgress implements RedisSyncEvents {
     }));
   }
 
-  /** Nothing is read any more; who waits is told false. */
+  /** Stops reading Redis, and resolves pending `reached` calls with false. */
   close(): void {
     this.#closed = true;
     this.#endCatchUp();
@@ -158,7 +158,7 @@ export class RedisProgress implements RedisSyncEvents {
     this.#parts.onApplied?.();
     this.#parts.memory.entriesApplied();
     this.#learnAll(redisIndex, outcomes);
-    // Only now: what an outcome tells may be overtaken by a later entry of the same batch.
+    // This must follow the outcomes, because a later entry in the batch may supersede one of them.
     const hasPromoted = speculativeState.redisReached(redisIndex);
     retention.redisReached(redisIndex);
     dependents.redisReached(redisIndex);
@@ -200,7 +200,7 @@ export class RedisProgress implements RedisSyncEvents {
     this.#trustedFrom = Math.max(this.#trustedFrom, redisIndex);
   }
 
-  /** What only Redis knew: tasks that became pending by name only, and contradictions. */
+  /** Processes what only Redis knows, such as tasks that became pending, duplicates and contradictions. */
   #learn(outcome: ApplyOutcome): void {
     const { speculativeState, pending, dependents, definitions, logger } = this.#parts;
     const retried = outcome.retried.flatMap((one) => (one.result === "pending" ? one.task : []));
@@ -208,7 +208,7 @@ export class RedisProgress implements RedisSyncEvents {
     this.#parts.onOutcome?.(outcome);
     if (outcome.wakeAtMs !== undefined) this.#parts.promotions.expect(outcome.wakeAtMs);
     for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);
-    // Calls of one entry are applied in turn: what one of them runs again the next may cancel.
+    // An entry's operations apply in order, so one may cancel a task that an earlier one retried.
     const isCancelled = ({ id }: { readonly id: string }): boolean =>
       speculativeState.isCancelledBy(id, outcome.index);
     for (const task of [...outcome.promoted, ...retried.filter((one) => !isCancelled(one))]) {
@@ -220,7 +220,7 @@ export class RedisProgress implements RedisSyncEvents {
     for (const { id } of outcome.duplicates) {
       const bySequence = pending.get(id)?.sequence ?? 0;
       if (bySequence >= taskSequence(outcome.index, 0)) pending.remove(id);
-      // An occurrence of a schedule whose key another task has is passed over.
+      // A schedule occurrence is skipped if another task holds its key, so that duplicate is expected.
       const { schedule = "" } = definitions.get(id) ?? {};
       if (schedule !== "" || dependents.decisions.isOpen(id)) continue;
       logger.warn({ taskId: id, index: outcome.index }, "a known task was submitted again");

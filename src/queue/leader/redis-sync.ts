@@ -1,7 +1,7 @@
-// Brings Redis to the truth: while this node leads, every committed entry is applied to it, in
-// order, from wherever it stands. A Redis that was down, restarted or has lost writes is caught up
-// from the log; a leader that was deposed meanwhile can only write what was committed, once. One that
-// refused a call, was left half done, or contradicts the log is restored before it is believed.
+// Applies every committed entry to Redis, in order, while this node leads. A Redis that was down, restarted or
+// lost writes catches up from the log. A deposed leader is harmless, because it can write only committed
+// entries, and each applies once. If Redis rejects a call, is partially updated or contradicts the log, it is
+// restored from a snapshot before it is trusted.
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import {
   AppliedIndexMismatch,
@@ -16,9 +16,9 @@ import { DEFER_MS } from "../state/deferral.js";
 
 /** Entries read from the log at a time. */
 const MAX_ENTRIES_PER_READ = 256;
-/** Wait before Redis is tried again, unless its connection reports sooner. */
+/** Delay before retrying Redis, unless it reconnects sooner. */
 const RETRY_AFTER_MS = 250;
-/** While there is nothing to apply, Redis is asked this often whether it still has what it had. */
+/** While idle, check this often that Redis has not lost data. */
 const LOOK_AFTER_MS = 1_000;
 
 /** The committed part of the log, as applied by this node's state machine. */
@@ -27,25 +27,25 @@ export interface CommittedLog {
   firstIndex(): number;
   /** Last entry that is committed and applied to the assignment table. */
   appliedIndex(): number;
-  /** Entries from `from` on, at least one where there is one, at most `maxEntries`. */
+  /** Reads up to `maxEntries` entries starting at `from`. Returns at least one if any exist. */
   read(from: number, maxEntries: number): readonly CommittedEntry[];
 }
 
 export interface Applier {
-  /** Below 0 where what Redis holds is of no entry, and is to be restored. */
+  /** Negative if Redis is partially updated and must be restored. */
   appliedIndex(): Promise<number>;
-  /** Rejects with RedisRefused where Redis would keep a script from a command that it needs. */
+  /** Checks permissions. Rejects with RedisRefused if Redis denies a command that a script needs. */
   prove(): Promise<void>;
   apply(entries: readonly CommittedEntry[]): Promise<readonly ApplyOutcome[]>;
 }
 
 /** Loads this node's newest snapshot into a Redis that is too far behind for the log. */
 export interface SnapshotRestorer {
-  /** Entry of the snapshot; 0 where there is none: the log then begins with the first entry. */
+  /** The snapshot's index. 0 if there is none, in which case the log is complete. */
   index(): number;
   /**
-   * @param found applied index as found; below 0 for a script or a restore that was not ended
-   * @throws RestoreInterrupted where Redis changed meanwhile, RedisUnavailable, RedisRefused
+   * @param found the applied index found in Redis, negative after an unfinished script or restore
+   * @throws RestoreInterrupted if Redis changed in the meantime, RedisUnavailable, RedisRefused
    */
   restore(found: number, signal: AbortSignal): Promise<void>;
 }
@@ -53,14 +53,14 @@ export interface SnapshotRestorer {
 export type SyncState =
   | { readonly kind: "in-step" }
   | { readonly kind: "waiting"; readonly reason: string }
-  /** Redis stands past the log, it refuses us, or nothing reaches back to where it stands. */
+  /** Redis is ahead of the log, rejects calls, or is too far behind to be restored. */
   | { readonly kind: "stuck"; readonly reason: string };
 
 export interface RedisSyncEvents {
   /**
-   * Redis reflects the log up to `redisIndex`; awaited before the next batch.
+   * Called when Redis has applied the log up to `redisIndex`. The next batch waits for it.
    *
-   * @returns false where Redis was to be read and did not answer: it is tried again soon
+   * @returns false if a Redis read failed, which is retried soon
    */
   onProgress(redisIndex: number, outcomes: readonly ApplyOutcome[]): Promise<boolean>;
   onState(state: SyncState): void;
@@ -94,7 +94,7 @@ export class RedisSync {
     this.#snapshots = snapshots;
   }
 
-  /** Undefined until Redis has answered. */
+  /** Undefined until Redis has responded. */
   get redisIndex(): number | undefined {
     return this.#redisIndex;
   }
@@ -103,7 +103,7 @@ export class RedisSync {
     this.#loop ??= this.#run();
   }
 
-  /** Resolves once the call under way has ended. */
+  /** Resolves once the call in flight has finished. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#stopping.abort();
@@ -112,7 +112,7 @@ export class RedisSync {
     await this.#loop;
   }
 
-  /** There may be more to apply. No reason to try a Redis that does not answer: see `retryNow`. */
+  /** Signals that there may be more to apply. It does not shorten a retry delay. See `retryNow`. */
   wake(): void {
     clearTimeout(this.#deferred?.timer);
     this.#deferred = undefined;
@@ -133,7 +133,7 @@ export class RedisSync {
     this.wake();
   }
 
-  /** Redis may answer again. */
+  /** Ends the retry delay because Redis may be available again. */
   retryNow(): void {
     this.#retry?.();
   }
@@ -186,14 +186,14 @@ export class RedisSync {
     } catch (error) {
       if (error instanceof RedisRefused && this.#snapshots !== undefined) {
         this.#belief.refused(error, through);
-        // That names every command that is denied.
+        // This error lists every denied command.
         if (error.code === "NOPERM") await this.#applier.prove();
       }
       throw error;
     }
   }
 
-  /** Redis was emptied, has lost more than the log reaches back, was left half done, or is in doubt. */
+  /** Restores a Redis that was wiped, is behind the start of the log, is partially updated or is suspect. */
   async #restore(found: number): Promise<void> {
     if (this.#snapshots === undefined) {
       return this.#stuck(`Redis reflects entry ${found}, the log begins past it`);
@@ -203,7 +203,7 @@ export class RedisSync {
     const index = this.#snapshots.index();
     const reason = `${doubt ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
     this.#events.onState({ kind: "waiting", reason });
-    // Else the restore would be left half done, again and again.
+    // Check permissions first. Otherwise every restore would fail partway through.
     await this.#applier.prove();
     this.#belief.restoring(this.#log.appliedIndex());
     if (pauseMs > 0) await this.#untilRetry(pauseMs);
@@ -215,7 +215,7 @@ export class RedisSync {
 
   async #progress(how: "read" | "written", outcomes: readonly ApplyOutcome[]): Promise<void> {
     this.#isReadRequested = false;
-    // A Redis that can be read may still refuse every write; one that takes them may have far to go.
+    // A readable Redis may still reject writes, and a writable one may be far behind.
     const behind = this.#log.appliedIndex() - (this.#redisIndex ?? 0);
     if (behind <= (how === "read" ? 0 : MAX_ENTRIES_PER_READ)) {
       this.#events.onState({ kind: "in-step" });
@@ -228,7 +228,7 @@ export class RedisSync {
 
   async #recover(error: unknown): Promise<void> {
     if (error instanceof AppliedIndexMismatch) {
-      // Writes were lost, or one arrived late: either way something may have been missed.
+      // Writes were lost or arrived late. Either way, outcomes may have been missed.
       this.#events.onState({ kind: "waiting", reason: error.message });
       this.#redisIndex = error.applied < 0 ? undefined : error.applied;
       if (error.applied >= 0) return this.#progress("read", error.outcomes);
@@ -245,16 +245,13 @@ export class RedisSync {
     if (error.outcomes.length > 0) {
       await this.#events.onProgress(this.#redisIndex ?? 0, error.outcomes);
     }
-    // What was sent last may have been applied all the same: ask before sending again.
+    // The last batch may have been applied anyway, so read the applied index before resending.
     this.#redisIndex = undefined;
     this.#events.onState({ kind: "waiting", reason: error.message });
     await this.#untilRetry();
   }
 
-  /**
-   * An error that is none of those expected. Nobody awaits the loop, so it is reported and tried
-   * again, not thrown.
-   */
+  /** Reports an unexpected error and retries. It is not thrown, because nothing awaits the loop. */
   #baffled(error: unknown): Promise<void> {
     if (this.#stopped) return Promise.resolve();
     const text = error instanceof Error ? `${error.name}: ${error.message}` : String(error);
@@ -267,7 +264,7 @@ export class RedisSync {
     return this.#untilRetry();
   }
 
-  /** A mesh without work applies nothing: only a look shows that Redis was wiped meanwhile. */
+  /** Polls Redis while idle. Without writes, nothing else would reveal that it was wiped. */
   async #watchOver(expected: number): Promise<void> {
     if ((await this.#untilWoken()) === "woken") return;
     const applied = await this.#applier.appliedIndex();
@@ -305,33 +302,36 @@ export class RedisSync {
   }
 }
 
-// Whether the leader believes what Redis holds. A call that Redis refused, and an entry that it finds
-// impossible though the log has it, show that it is not what the log made of it: it is restored first.
+// Tracks whether Redis can be trusted. A rejected call, or an entry that contradicts its state, shows that
+// Redis has diverged from the log and must be restored.
 
-/** Wait before the second restore in a row; each further one is waited for twice as long. */
+/** Backoff before the second consecutive restore. It doubles with each further one. */
 const FIRST_PAUSE_MS = 500;
 const LONGEST_PAUSE_MS = 30_000;
 
 export class RedisBelief {
   #doubt: string | undefined;
-  /** Contradictions up to here outlasted a restore: the log itself has them. */
+  /** Contradictions up to this index are ignored. If they survive a restore, they come from the log itself. */
   #knownContradiction = 0;
-  /** Restores since Redis was last past what had shown that one was due. */
+  /** Restores since Redis last got past the entry that required one. */
   #restores = 0;
   #doubtedThrough = 0;
 
-  /** Why Redis is to be restored before it is believed; undefined where it is not. */
+  /** Why Redis must be restored, or undefined if it is trusted. */
   get doubt(): string | undefined {
     return this.#doubt;
   }
 
-  /** Wait before it is restored: what comes again and again is not to keep Redis busy with that. */
+  /** Backoff before the next restore, so that a recurring problem does not keep Redis busy. */
   get pauseMs(): number {
     if (this.#restores === 0) return 0;
     return Math.min(LONGEST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(this.#restores - 1, 10));
   }
 
-  /** A script that was kept from a command left its mark, if it had written: nothing to doubt without. */
+  /**
+   * Records a rejected call. A denied command raises no doubt, because a script that had already written leaves
+   * its own marker.
+   */
   refused(error: RedisRefused, throughIndex: number): void {
     this.#doubtedThrough = Math.max(this.#doubtedThrough, throughIndex);
     if (error instanceof ForeignQueue || error instanceof LaterLayout) return;
@@ -339,7 +339,7 @@ export class RedisBelief {
     this.#doubt = error.message;
   }
 
-  /** True where the outcomes are not to be learned from, as Redis is to be restored first. */
+  /** Returns true if the outcomes show a new contradiction. They must then be discarded, and Redis restored. */
   isContradicted(outcomes: readonly ApplyOutcome[]): boolean {
     const found = outcomes.filter(({ index, contradictions }) => {
       return contradictions.length > 0 && index > this.#knownContradiction;
@@ -353,7 +353,10 @@ export class RedisBelief {
     return true;
   }
 
-  /** A restore begins; @param throughIndex where the log ends */
+  /**
+   * Records the start of a restore.
+   * @param throughIndex the last index of the log
+   */
   restoring(throughIndex: number): void {
     if (this.#restores === 0) this.#doubtedThrough = Math.max(this.#doubtedThrough, throughIndex);
     this.#restores += 1;
@@ -363,7 +366,7 @@ export class RedisBelief {
     this.#doubt = undefined;
   }
 
-  /** Redis reflects the log up to here. */
+  /** Records that Redis has applied the log up to `index`. */
   reached(index: number): void {
     if (index >= this.#doubtedThrough) this.#restores = 0;
   }

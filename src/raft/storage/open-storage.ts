@@ -1,4 +1,4 @@
-// Opens a data folder: takes its lock, repairs what a crash left unfinished, and checks all the rest.
+// Opens a data directory: locks it, repairs writes that a crash interrupted and verifies the rest.
 import path from "node:path";
 import { invariant } from "../core/errors.js";
 import { errorCode, StateLost, StorageFailure } from "./errors.js";
@@ -12,27 +12,27 @@ import { SnapshotStore } from "./snapshot-store.js";
 import { RaftStorage } from "./storage.js";
 
 export interface RaftStorageOptions {
-  /** Created where it does not exist. */
+  /** Created if it does not exist. */
   readonly dir: string;
-  /** A file of the log is closed at about this size. Default 16 MiB. */
+  /** Approximate size at which a log segment is closed. Default 16 MiB. */
   readonly segmentBytes?: number;
-  /** Newest entries kept in memory, about. Default 32 MiB. */
+  /** Approximate size of the cache of recent entries. Default 32 MiB. */
   readonly cacheBytes?: number;
-  /** Default: the real one. */
+  /** Default: the real file system. */
   readonly files?: FileSystem;
-  /** Told how long each sync of the log took, and of how many bytes. Default: nobody wants to know. */
+  /** Called with the duration and size of each log sync. */
   readonly onSync?: SyncListener | undefined;
 }
 
 const MIB = 1024 * 1024;
 const DEFAULT_SEGMENT_BYTES = 16 * MIB;
 const DEFAULT_CACHE_BYTES = 32 * MIB;
-/** Offsets are held in 32 bits; a segment may exceed its size by one batch. */
+/** Offsets are stored in 32 bits, and a segment may exceed its size by one batch. */
 const MAX_SEGMENT_BYTES = 1024 * MIB;
 
 /**
- * Opens a data folder for this process alone, cuts off what a crash left unfinished, and checks all
- * the rest. `identity` of the result is undefined where the folder holds no state yet.
+ * Opens a data directory exclusively, truncates writes that a crash interrupted and verifies the rest. The
+ * result's `identity` is undefined if the directory has no state yet.
  * @throws DataFolderLocked, LogCorrupt, StateLost, StorageFailure
  */
 export async function openRaftStorage(options: RaftStorageOptions): Promise<RaftStorage> {
@@ -59,7 +59,7 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
   }
 }
 
-/** The identity is written last: without it, there is at most a log that was never written to. */
+/** Initialization writes the identity last, so a directory without one can hold at most an unused log. */
 async function checkWithoutIdentity(
   { files, dir }: Foundation,
   snapshots: SnapshotStore,
@@ -69,10 +69,9 @@ async function checkWithoutIdentity(
   }
 }
 
-// The file system for whoever holds the data folder's lock: before each change, and behind each sync,
-// it is looked whether the folder is still held.
+// Wraps the file system to verify the directory lock before each change and after each sync.
 
-/** All but reading rejects with DataFolderLost once the folder is lost. */
+/** Once the lock is lost, everything except reads rejects with DataFolderLost. */
 function lockedFiles(files: FileSystem, lock: FolderLock): FileSystem {
   const held = async <Result>(change: () => Promise<Result>): Promise<Result> => {
     const doubt = lock.check();
@@ -84,7 +83,7 @@ function lockedFiles(files: FileSystem, lock: FolderLock): FileSystem {
     write: (bytes, position) => held(() => file.write(bytes, position)),
     sync: async () => {
       await held(() => file.sync());
-      // Nothing is acknowledged of which it is not sure that it was written in time.
+      // Do not acknowledge a write unless the lock was held until it finished.
       const doubt = lock.checkTime();
       if (doubt !== undefined) await doubt;
     },
@@ -110,13 +109,12 @@ function lockedFiles(files: FileSystem, lock: FolderLock): FileSystem {
   };
 }
 
-// The file system with each sync of the log timed: how long the disk takes is what an acknowledgement waits
-// for.
+// Log syncs are timed because every acknowledgement waits for one.
 
-/** @param sizeBytes written since the sync before */
+/** @param sizeBytes bytes written since the previous sync */
 export type SyncListener = (durationMs: number, sizeBytes: number) => void;
 
-/** `files`, with `onSync` told of every sync of a segment that succeeded. */
+/** Wraps `files` to call `onSync` after each successful sync of a segment. */
 function timedFiles(files: FileSystem, onSync: SyncListener): FileSystem {
   return {
     ...files,

@@ -1,13 +1,13 @@
-// The newest entries, kept in memory within a bound of bytes: followers that keep up, and the state
-// machine, read these and not the disk.
+// A size-limited cache of the newest entries. The state machine and up-to-date followers are served from it
+// instead of the disk.
 import type { Entry } from "../core/index.js";
 
-/** What an entry costs beside its data, about. */
+/** Approximate size of an entry excluding its data. */
 const ENTRY_OVERHEAD_BYTES = 128;
-/** Dropped slots at the head, at which the array is cut. */
+/** Minimum number of dropped slots before the array is compacted. */
 const COMPACT_SLOTS = 1024;
 
-/** Holds a run of entries without a gap that ends with the log's last, or nothing. */
+/** Holds a contiguous suffix of the log, which may be empty. */
 export class RecentEntries {
   readonly #maxBytes: number;
   #slots: (Entry | undefined)[] = [];
@@ -25,7 +25,7 @@ export class RecentEntries {
       : this.#slots[this.#head + index - first.index];
   }
 
-  /** Adds the log's new last entry; it replaces what stands at its index or after. */
+  /** Appends an entry, replacing any entries from its index onward. */
   push(entry: Entry): void {
     while ((this.#slots.at(-1)?.index ?? 0) >= entry.index && this.#slots.length > this.#head) {
       this.#bytes -= costOf(this.#slots.pop());

@@ -1,15 +1,15 @@
-// A record of the log on disk: how it is written, and how it is told from anything else.
+// Encodes and validates the log's on-disk records. All integers are little-endian. By byte offset:
 //
-//   0  u32  CRC-32C of all that follows
-//   4  u32  bytes of the body
-//   8  u32  number of the batch in its file: what was written with one sync
-//  12  u8   kind
-//  13  u8   flags: 1 on the last record of a batch
-//  14  u16  mark
-//  16  body
+// - 0: u32 CRC-32C of the rest of the record
+// - 4: u32 length of the body
+// - 8: u32 batch number within the file (a batch is written with one sync)
+// - 12: u8 kind
+// - 13: u8 flags (1 on the last record of a batch)
+// - 14: u16 marker
+// - 16: body
 //
-// Body of an entry: index, term (u64 each), data. Of a hard state: term, commit (u64 each), whether
-// there is a vote (u8), vote (UTF-8). All little-endian.
+// An entry's body is its index (u64), term (u64) and data. A hard state's body is the term (u64), the commit
+// index (u64), whether there is a vote (u8) and the vote (UTF-8).
 import type { Entry, EntryKind, HardState } from "../core/index.js";
 import { logIndex, nodeId, term } from "../core/index.js";
 import { crc32c } from "./crc32c.js";
@@ -23,7 +23,7 @@ const BATCH_AT = 8;
 const KIND_AT = 12;
 const FLAGS_AT = 13;
 const MARK_AT = 14;
-/** Makes a search for the next record behind a damaged one cheap. */
+/** Makes it cheap to search for the next record after a damaged one. */
 const MARK = 0x7a52;
 const FLAG_BATCH_END = 1;
 const TWO_TO_32 = 0x1_0000_0000;
@@ -36,17 +36,17 @@ const ENTRY_KINDS: ReadonlyMap<number, EntryKind> = new Map([
   [KINDS.membership, "membership"],
 ]);
 
-/** A record whose checksum holds. */
+/** A record with a valid checksum. */
 export interface RecordHead {
   readonly offset: number;
-  /** Where the next one begins. */
+  /** Offset of the next record. */
   readonly end: number;
   readonly batch: number;
   readonly isHardState: boolean;
   readonly isBatchEnd: boolean;
 }
 
-/** One step of a batch; entries drop what stands at the first one's index or after. */
+/** One step of a batch. Its entries replace any existing ones from the first entry's index onward. */
 export interface LogRecords {
   readonly hardState: HardState | undefined;
   readonly entries: readonly Entry[];
@@ -60,7 +60,7 @@ export function hardStateRecordBytes(state: HardState): number {
   return RECORD_HEADER_BYTES + HARD_STATE_HEADER_BYTES + Buffer.byteLength(state.vote ?? "");
 }
 
-/** What the steps take on disk together. */
+/** The total size of the steps on disk. */
 export function sizeOf(steps: readonly LogRecords[]): number {
   let size = 0;
   for (const { hardState, entries } of steps) {
@@ -70,7 +70,7 @@ export function sizeOf(steps: readonly LogRecords[]): number {
   return size;
 }
 
-/** Writes an entry's record at `at`; returns where it ends. */
+/** Writes an entry record at `at` and returns its end offset. */
 export function putEntry(
   into: Buffer,
   at: number,
@@ -87,7 +87,7 @@ export function putEntry(
   return end;
 }
 
-/** Writes the hard state's record at `at`; returns where it ends. */
+/** Writes a hard state record at `at` and returns its end offset. */
 export function putHardState(
   into: Buffer,
   at: number,
@@ -121,7 +121,7 @@ function seal(
   into.writeUInt32LE(crc32c(into, 0, at + LENGTH_AT, end), at);
 }
 
-/** The record at `offset`; undefined where none is whole there. */
+/** Reads the record at `offset`. Undefined if it is incomplete or invalid. */
 export function readRecord(bytes: Buffer, offset: number): RecordHead | undefined {
   const body = offset + RECORD_HEADER_BYTES;
   if (body > bytes.byteLength) return undefined;
@@ -137,7 +137,7 @@ export function readRecord(bytes: Buffer, offset: number): RecordHead | undefine
   return { offset, end, batch: bytes.readUInt32LE(offset + BATCH_AT), isHardState, isBatchEnd };
 }
 
-/** Index of the entry in a record that is whole. */
+/** Reads the entry's index from a validated record. */
 export function entryIndexAt(bytes: Buffer, offset: number): number {
   return readUint64(bytes, offset + RECORD_HEADER_BYTES);
 }
@@ -146,7 +146,7 @@ export function entryTermAt(bytes: Buffer, offset: number): number {
   return readUint64(bytes, offset + RECORD_HEADER_BYTES + 8);
 }
 
-/** The entry in a record that is whole; its data shares the memory of `bytes`. */
+/** Decodes the entry in a validated record. Its data shares memory with `bytes`. */
 export function entryOf(bytes: Buffer, { offset, end }: RecordHead): Entry {
   return {
     index: logIndex(entryIndexAt(bytes, offset)),

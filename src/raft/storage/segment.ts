@@ -1,4 +1,4 @@
-// A file of the log: its name, its header, and reading it whole.
+// Log segment files: their names, their headers and the scan of their records.
 import path from "node:path";
 import { crc32c } from "./crc32c.js";
 import type { OpenFile } from "./file-system.js";
@@ -18,13 +18,13 @@ const FLAG_ANEW = 1;
 const NAME = /^log-(\d{12})$/;
 
 export interface SegmentHeader {
-  /** Counts up by 1 from file to file. */
+  /** Increases by 1 with each segment. */
   readonly sequence: number;
   /** No entry in this file has a lower index. */
   readonly firstIndex: number;
-  /** Term of the entry at firstIndex - 1; 0 where there is none. */
+  /** Term of the entry at firstIndex - 1, or 0 if there is none. */
   readonly termBefore: number;
-  /** The log begins here: a snapshot has replaced all that is in the files before. */
+  /** Whether the log restarts here because a snapshot replaced all earlier segments. */
   readonly startsAnew: boolean;
 }
 
@@ -37,7 +37,7 @@ export function segmentPath(dir: string, sequence: number): string {
   return path.join(dir, `log-${String(sequence).padStart(12, "0")}`);
 }
 
-/** Undefined for the name of something else. */
+/** Parses a segment's file name. Undefined for any other name. */
 export function sequenceOf(name: string): number | undefined {
   const digits = NAME.exec(name)?.[1];
   return digits === undefined ? undefined : Number(digits);
@@ -54,7 +54,7 @@ export function putSegmentHeader(into: Buffer, header: SegmentHeader): void {
   into.writeUInt32LE(crc32c(into, 0, 0, CRC_AT), CRC_AT);
 }
 
-/** "broken" may be what a crash left; "foreign" is a whole header that is not to be read. */
+/** A "broken" header may be a torn write. A "foreign" header is intact but has an unsupported format. */
 export type ReadHeader =
   | ({ readonly kind: "segment" } & SegmentHeader)
   | { readonly kind: "broken" | "foreign"; readonly what: string };
@@ -84,26 +84,26 @@ export function readSegmentHeader(bytes: Buffer): ReadHeader {
 }
 
 export interface Scan {
-  /** Records of whole batches, in order. */
+  /** The records of complete batches, in order. */
   readonly records: readonly RecordHead[];
-  /** Where the last whole batch ends; the file's size where nothing is left over. */
+  /** End offset of the last complete batch. Equals the file size if nothing follows it. */
   readonly end: number;
-  /** Of the batch that comes next. */
+  /** Number of the next batch. */
   readonly nextBatch: number;
-  /** Where the first record stands that is not whole, if there is one. */
+  /** Offset of the first invalid record, if any. */
   readonly brokenAt: number | undefined;
-  /** A record of a later batch stands behind the break: what is broken had been synced. */
+  /** Whether a later batch follows the invalid record, which proves that the record had been synced. */
   readonly hasDurableAfter: boolean;
 }
 
-/** Reads the records behind a segment's header, as far as they are whole. */
+/** Reads the records after a segment's header, up to the first invalid one. */
 export function scanRecords(bytes: Buffer): Scan {
   const records: RecordHead[] = [];
   let at = SEGMENT_HEADER_BYTES;
   let whole = { end: at, records: 0, nextBatch: 0 };
   while (at < bytes.byteLength) {
     const record = readRecord(bytes, at);
-    // A record of any other batch than the one under way is as good as none.
+    // A record with an unexpected batch number is invalid.
     if (record?.batch !== whole.nextBatch) break;
     records.push(record);
     at = record.end;
@@ -123,9 +123,9 @@ export function scanRecords(bytes: Buffer): Scan {
 }
 
 /**
- * A batch is written after the one before it was synced. So a break in batch n with a record of
- * batch n + 1 behind it is damage; without one it is a write that a crash cut short, of which pages
- * may be on disk in any order.
+ * Distinguishes corruption from a torn write. A batch is written only after the previous one is synced, so an
+ * invalid record in batch n followed by a record of batch n + 1 is corruption. Otherwise it is a torn write,
+ * whose pages may have reached the disk in any order.
  */
 function hasLaterBatch(bytes: Buffer, from: number, batch: number): boolean {
   for (let at = from; at < bytes.byteLength; at += 1) {
@@ -137,10 +137,7 @@ function hasLaterBatch(bytes: Buffer, from: number, batch: number): boolean {
   return false;
 }
 
-/**
- * A record behind a header that cannot be read is of a later batch than the one that was written
- * with it: the header had been synced.
- */
+/** Whether the file has a batch after the first, which proves that its header had been synced. */
 export function hasSecondBatch(bytes: Buffer): boolean {
   return hasLaterBatch(bytes, 0, 0);
 }

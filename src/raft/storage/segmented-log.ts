@@ -1,6 +1,5 @@
-// The log on disk: an append-only run of segments. An append is one write and one sync; entries are
-// known to readers once that sync is done. A truncation is implied by an entry that stands at or
-// before the last index.
+// The on-disk log, stored as append-only segments. Each append is one write and one sync, and its entries
+// become readable after the sync. An entry at or before the last index implies a truncation.
 import type { Entry, HardState } from "../core/index.js";
 import { invariant } from "../core/errors.js";
 import type { EntryIndex, EntryPlace } from "./entry-index.js";
@@ -33,19 +32,19 @@ export interface SegmentedLogOptions {
   readonly cacheBytes: number;
 }
 
-/** What was found at open. */
+/** The log as found on open. */
 export interface RecoveredLog {
   readonly segments: Segment[];
   readonly index: EntryIndex;
   readonly hardState: HardState;
-  /** End of the last whole batch in the last segment, and the number of the next. */
+  /** End offset of the last complete batch in the last segment. */
   readonly end: number;
   readonly nextBatch: number;
 }
 
 /** Batches up to this size share one buffer. */
 const SCRATCH_BYTES = 1024 * 1024;
-/** Of what one read takes from the disk, beside what was asked for. */
+/** The largest gap between two entries that a single read may span. */
 const MAX_READ_SLACK_BYTES = 64 * 1024;
 
 export class SegmentedLog {
@@ -58,7 +57,7 @@ export class SegmentedLog {
   #end: number;
   #nextBatch: number;
   #scratch = Buffer.allocUnsafeSlow(SCRATCH_BYTES);
-  /** Segments that are no longer part of the log, removed oldest first, one at a time. */
+  /** Serializes the removal of dropped segments, oldest first. */
   #removal: Promise<void> = Promise.resolve();
 
   constructor(options: SegmentedLogOptions, recovered: RecoveredLog) {
@@ -88,14 +87,14 @@ export class SegmentedLog {
     return this.#index.term(index);
   }
 
-  /** What the entries of [from, to) take on disk, as far as they are held. */
+  /** Size on disk of the entries in [from, to) that the log holds. */
   sizeBytes(from: number, to: number): number {
     return this.#index.sizeBytes(from, to);
   }
 
   /**
-   * Entries of [from, to), at least one if there is any, about `maxBytes` of them at most.
-   * @throws LogCorrupt where the disk no longer holds what was written.
+   * Returns entries in [from, to), up to about `maxBytes`. Returns at least one if the range is not empty.
+   * @throws LogCorrupt if the data on disk has changed
    */
   entries(from: number, to: number, maxBytes: number): readonly Entry[] {
     const found: Entry[] = [];
@@ -115,7 +114,7 @@ export class SegmentedLog {
     return found;
   }
 
-  /** Makes all of it durable with one write and one sync. */
+  /** Makes the batch durable with one write and one sync. */
   async append(batch: readonly LogRecords[]): Promise<void> {
     const steps = batch.filter((step) => step.hardState !== undefined || step.entries.length > 0);
     if (steps.length === 0) return;
@@ -124,7 +123,7 @@ export class SegmentedLog {
     const active = this.#active();
     const isFull =
       this.#end > SEGMENT_HEADER_BYTES && this.#end + size > this.#options.segmentBytes;
-    // A header's firstIndex bounds its file from below, so a truncation past it begins a new file.
+    // A segment holds no index below its firstIndex, so a truncation before that starts a new segment.
     if (!isFull && lowest >= active.firstIndex) {
       const bytes = this.#encode(0, size, steps, this.#nextBatch);
       await active.file.write(bytes, this.#end);
@@ -140,7 +139,7 @@ export class SegmentedLog {
     await this.#roll({ firstIndex, termBefore, startsAnew: false }, steps);
   }
 
-  /** Begins the log anew behind a snapshot that none of it continues. */
+  /** Discards the log and restarts it after a snapshot. */
   async reset(snapshotIndex: number, snapshotTerm: number): Promise<void> {
     const start = { firstIndex: snapshotIndex + 1, termBefore: snapshotTerm, startsAnew: true };
     await this.#roll(start, []);
@@ -149,7 +148,7 @@ export class SegmentedLog {
     await this.#drop(this.#segments.slice(0, -1));
   }
 
-  /** Drops entries before `index`, as far as they fill whole segments. */
+  /** Drops the segments that hold only entries before `index`. */
   async dropBefore(index: number): Promise<void> {
     const keepFrom = this.#segments.findLastIndex((segment) => segment.firstIndex <= index);
     const first = this.#segments[keepFrom];
@@ -185,7 +184,7 @@ export class SegmentedLog {
     return lowest;
   }
 
-  /** The batch's bytes, behind `reserved` bytes for a header. */
+  /** Encodes a batch, leaving `reserved` bytes in front for a header. */
   #encode(reserved: number, size: number, steps: readonly LogRecords[], batch: number): Buffer {
     const total = reserved + size;
     const into = total <= SCRATCH_BYTES ? this.#scratch : Buffer.allocUnsafeSlow(total);
@@ -203,7 +202,7 @@ export class SegmentedLog {
     return into.subarray(0, total);
   }
 
-  /** Begins a file with the hard state and a batch; it counts once both are in it whole. */
+  /** Starts a new segment with the hard state and a batch. The segment is valid only once both are complete. */
   async #roll(start: Omit<SegmentHeader, "sequence">, steps: readonly LogRecords[]): Promise<void> {
     const { dir, files } = this.#options;
     const header = { ...start, sequence: this.#active().sequence + 1 };
@@ -221,7 +220,8 @@ export class SegmentedLog {
       await file.close();
       throw error;
     }
-    // Not part of the log any sooner: a compaction meanwhile would let it take the place of others.
+    // Add the segment only now. Otherwise a concurrent compaction could drop older segments before it is
+    // durable.
     const segment: Segment = { ...header, path, file };
     this.#segments.push(segment);
     this.#bySequence.set(segment.sequence, segment);
@@ -230,7 +230,7 @@ export class SegmentedLog {
     this.#nextBatch = 1;
   }
 
-  /** Lets readers see a batch that is durable now. */
+  /** Makes a durable batch visible to readers. */
   #publish(segment: Segment, start: number, steps: readonly LogRecords[]): void {
     let at = start;
     for (const { hardState, entries } of steps) {
@@ -255,14 +255,14 @@ export class SegmentedLog {
       for (const { file } of dropped) await file.close();
       for (const segment of dropped) {
         await files.remove(segment.path);
-        // One at a time: a gap would look like damage at the next open.
+        // Sync each removal, because a gap between segments would look like corruption on the next open.
         await files.syncFolder(dir);
       }
     });
     await this.#removal;
   }
 
-  /** Reads entries from `from` on that stand one behind the other in one file, with one read. */
+  /** Reads consecutive entries from one segment with a single read, starting at `from`. */
   #readRun(from: number, to: number, maxBytes: number): Entry[] {
     const first = this.#index.at(from);
     if (first === undefined) return [];

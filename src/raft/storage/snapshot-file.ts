@@ -1,6 +1,6 @@
-// A snapshot on disk: the content, then what it is a snapshot of, then a trailer of fixed size
-// (length and CRC-32C of the description, a mark). Content comes first so that a chunk's offset is
-// its place in the file, and so that size and checksum need not be known before the end.
+// The snapshot file format: the content, a description, and a fixed-size trailer with the description's length,
+// its CRC-32C and a magic number. The content comes first so that chunk offsets equal file offsets, and so that
+// its size and checksum need not be known in advance.
 import path from "node:path";
 import {
   decodeMembership,
@@ -18,9 +18,9 @@ import type { FileSystem, OpenFile } from "./file-system.js";
 const TRAILER_BYTES = 16;
 const MAGIC = Buffer.from("RAFTSNP\n", "latin1");
 const NAME = /^snapshot-(\d{16})-(\d+)$/;
-/** Of what one read takes from the disk. */
+/** Maximum size of one disk read. */
 export const READ_BYTES = 1024 * 1024;
-/** It names the members: some hundred bytes for each. */
+/** The description lists the members, at a few hundred bytes each. */
 const MAX_DESCRIPTION_BYTES = READ_BYTES;
 
 export interface SnapshotFile {
@@ -33,13 +33,13 @@ export function snapshotPath(dir: string, meta: Pick<SnapshotMeta, "index" | "te
   return path.join(dir, `snapshot-${String(meta.index).padStart(16, "0")}-${meta.term}`);
 }
 
-/** Index of the snapshot in a file of that name; undefined for the name of something else. */
+/** Parses the index from a snapshot's file name. Undefined for any other name. */
 export function snapshotIndexOf(name: string): number | undefined {
   const digits = NAME.exec(name)?.[1];
   return digits === undefined ? undefined : Number(digits);
 }
 
-/** Writes the description behind the content. */
+/** Writes the description and trailer after the content. */
 export async function writeDescription(file: OpenFile, meta: SnapshotMeta): Promise<void> {
   const { index, term: snapshotTerm, sizeBytes, checksum } = meta;
   const membership = Buffer.from(encodeMembership(meta.membership)).toString("utf8");
@@ -53,8 +53,8 @@ export async function writeDescription(file: OpenFile, meta: SnapshotMeta): Prom
 }
 
 /**
- * Opens a snapshot and reads it once as a whole.
- * @throws LogCorrupt where anything in it is not as it was written.
+ * Opens a snapshot and verifies all of it.
+ * @throws LogCorrupt
  */
 export async function openSnapshot(files: FileSystem, filePath: string): Promise<SnapshotFile> {
   const file = await files.open(filePath, "read");
@@ -97,7 +97,7 @@ async function readDescription(file: OpenFile, filePath: string): Promise<Snapsh
   return meta;
 }
 
-/** Undefined where the description says something else. */
+/** Undefined if the description is invalid. */
 function metaOf(description: Buffer): SnapshotMeta | undefined {
   try {
     const fields = JSON.parse(description.toString("utf8")) as Record<string, unknown> | null;
@@ -120,7 +120,7 @@ function metaOf(description: Buffer): SnapshotMeta | undefined {
   }
 }
 
-/** In the bounds of a term and an index, which no size is beyond either. */
+/** Applies the limit for terms and indexes, which is large enough for sizes too. */
 function isNumber(value: unknown): value is number {
   return typeof value === "number" && isCount(value);
 }

@@ -1,5 +1,5 @@
-// The newest snapshot, one that is being received in chunks, and one that is being taken. A snapshot
-// is written aside, synced, renamed, and only then takes the place of the one before it.
+// Manages the current snapshot, an incoming one and a local one in progress. A new snapshot is written to a
+// temporary file, synced and renamed before it replaces the current one.
 import path from "node:path";
 import { invariant } from "../core/errors.js";
 import type { SnapshotMeta, Write } from "../core/index.js";
@@ -15,7 +15,7 @@ import {
 
 export type SnapshotChunk = NonNullable<Write["snapshotChunk"]>;
 
-/** A snapshot that is being written aside. */
+/** A snapshot being written to a temporary file. */
 interface Draft {
   readonly path: string;
   readonly file: OpenFile;
@@ -38,7 +38,7 @@ export class SnapshotStore {
   }
 
   /**
-   * Finds the newest snapshot; what is older, or was not finished, is removed.
+   * Opens the newest snapshot, and removes older and unfinished ones.
    * @throws LogCorrupt
    */
   static async open(files: FileSystem, dir: string): Promise<SnapshotStore> {
@@ -57,7 +57,7 @@ export class SnapshotStore {
     return this.#current?.meta;
   }
 
-  /** Undefined where that snapshot was replaced meanwhile. Empty past its end. */
+  /** Undefined if the snapshot has been replaced. Empty if `offset` is past its end. */
   read(meta: SnapshotMeta, offset: number, maxBytes: number): Uint8Array | undefined {
     const current = this.#current;
     if (current?.meta.index !== meta.index || current.meta.term !== meta.term) return undefined;
@@ -67,8 +67,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Puts a received chunk in place. Nothing depends on a part of a snapshot, so it is not synced:
-   * after a crash it comes again from its beginning.
+   * Writes a received chunk without syncing. Nothing depends on a partial snapshot, and the transfer restarts
+   * after a crash.
    */
   async putChunk({ meta, offset, data }: SnapshotChunk): Promise<void> {
     if (offset === 0) {
@@ -83,7 +83,7 @@ export class SnapshotStore {
     await extend(draft, data);
   }
 
-  /** All chunks are there: makes them the current snapshot. False where they do not match `meta`. */
+  /** Makes the received chunks the current snapshot. Returns false if they do not match `meta`. */
   async install(meta: SnapshotMeta): Promise<boolean> {
     const draft = this.#incoming;
     invariant(draft !== undefined, "a snapshot ends that never began");
@@ -97,8 +97,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Writes the state machine's own snapshot aside; `finish` makes it the current one. Rejects with
-   * what `content` throws, the rest of the storage being untouched then.
+   * Writes a local snapshot to a temporary file. `finish` makes it current. If `content` throws, this rejects
+   * and leaves the storage unchanged.
    */
   async draw(content: AsyncIterable<Uint8Array>): Promise<OwnSnapshot> {
     const draft = await this.#begin(OWN_FILE);
@@ -163,7 +163,7 @@ export class SnapshotStore {
   }
 }
 
-/** A snapshot of this server's own state machine, whole, and not yet the current one. */
+/** A local snapshot that is fully written but not yet current. */
 export interface OwnSnapshot {
   finish(meta: Omit<SnapshotMeta, "sizeBytes" | "checksum">): Promise<SnapshotMeta>;
   discard(): Promise<void>;

@@ -1,5 +1,5 @@
-// A server's durable state in a folder of its own: identity, log, snapshots. The one writer of that
-// folder, and the reader of the core.
+// A server's durable state: identity, log and snapshots. It is the data directory's only writer, and the core
+// reads the log through it.
 import { invariant, InvariantViolation } from "../core/errors.js";
 import {
   emptyMembership,
@@ -24,7 +24,7 @@ import type { SegmentedLog } from "./segmented-log.js";
 import { READ_BYTES } from "./snapshot-file.js";
 import type { SnapshotStore } from "./snapshot-store.js";
 
-/** What a snapshot is of; size and checksum come from its content. */
+/** A snapshot's metadata, without the size and checksum that are derived from its content. */
 export type SnapshotSubject = Omit<SnapshotMeta, "sizeBytes" | "checksum">;
 
 interface Contents {
@@ -37,9 +37,9 @@ export class RaftStorage implements DurableLog {
   readonly #lock: FolderLock;
   readonly #snapshots: SnapshotStore;
   #contents: Contents | undefined;
-  /** Set once the disk failed, or `close()` was called; every write rejects with it from then on. */
+  /** Set after a disk failure or `close()`. Every later write rejects with it. */
   #refusal: StorageFailure | StorageClosed | undefined;
-  /** Snapshots take one another's place one at a time. */
+  /** Serializes the replacement of snapshots. */
   #publishing: Promise<unknown> = Promise.resolve();
   readonly #underWay = new Set<Promise<unknown>>();
   #isSaving = false;
@@ -57,12 +57,12 @@ export class RaftStorage implements DurableLog {
     this.#contents = contents;
   }
 
-  /** Aborted, with a DataFolderLost, once another process has taken the folder. */
+  /** Aborted with DataFolderLost once another process has taken the directory. */
   get lost(): AbortSignal {
     return this.#lock.lost;
   }
 
-  /** Undefined for a folder without state: `initialise` it. */
+  /** Undefined if the directory has no state. Call `initialise` in that case. */
   get identity(): StorageIdentity | undefined {
     return this.#contents?.stored.identity;
   }
@@ -76,8 +76,8 @@ export class RaftStorage implements DurableLog {
   }
 
   /**
-   * Gives a folder without state its owner for good. `membership` is what the cluster is
-   * bootstrapped with; empty for a server that joins.
+   * Assigns an empty directory to a server. `membership` is the bootstrap configuration, or empty for a joining
+   * server.
    * @throws StorageFailure
    */
   async initialise(
@@ -98,9 +98,9 @@ export class RaftStorage implements DurableLog {
   }
 
   /**
-   * From now on the folder is of another mesh, which has taken the place of its own: see force-new-cluster.ts.
-   * @param mesh without a name, the old one stays; `supersedes` adds to the meshes that it replaces
-   * @param beginsAtTerm first term of that mesh
+   * Assigns the directory to a new mesh that replaces its current one. See force-new-cluster.ts.
+   * @param mesh the old name is kept if none is given, and `supersedes` adds to the replaced meshes
+   * @param beginsAtTerm the new mesh's first term
    * @throws StorageFailure
    */
   async supersede(
@@ -130,7 +130,7 @@ export class RaftStorage implements DurableLog {
     return logIndex(this.#log.lastIndex);
   }
 
-  /** What the entries of [from, to) take on disk, as far as they are held. */
+  /** Size on disk of the entries in [from, to) that the log holds. */
   sizeBytes(from: number, to: number): number {
     return this.#log.sizeBytes(from, to);
   }
@@ -140,7 +140,7 @@ export class RaftStorage implements DurableLog {
     return found === undefined ? undefined : termOf(found);
   }
 
-  /** @throws LogCorrupt where the disk no longer holds what was written. */
+  /** @throws LogCorrupt if the data on disk has changed */
   entries(from: LogIndex, to: LogIndex, maxBytes: number): readonly Entry[] {
     return this.#log.entries(from, to, maxBytes);
   }
@@ -153,7 +153,7 @@ export class RaftStorage implements DurableLog {
     return this.#snapshots.read(meta, offset, maxBytes);
   }
 
-  /** The content of the newest snapshot, to restore a state machine from; undefined if replaced. */
+  /** Reads a snapshot's whole content. Undefined if it has been replaced. */
   snapshotContent(meta: SnapshotMeta): Uint8Array | undefined {
     const parts: Uint8Array[] = [];
     for (let at = 0; at < meta.sizeBytes;) {
@@ -177,7 +177,7 @@ export class RaftStorage implements DurableLog {
           outcomes.push("durable");
           continue;
         }
-        // What was written before it is the log that it takes the place of.
+        // Flush the earlier writes first, because the snapshot replaces the log that they belong to.
         await this.#log.append(batch);
         batch = [];
         outcomes.push(await this.#install(snapshotChunk.meta));
@@ -188,8 +188,7 @@ export class RaftStorage implements DurableLog {
   }
 
   /**
-   * Drops whole segments of entries up to `upTo`, never past the snapshot, and keeps the newest
-   * `keepTailEntries` entries of the log in any case.
+   * Drops whole segments up to `upTo`. Never drops entries after the snapshot or the newest `keepTailEntries`.
    * @throws StorageFailure, StorageClosed
    */
   compact(upTo: LogIndex, keepTailEntries: number): Promise<void> {
@@ -201,9 +200,8 @@ export class RaftStorage implements DurableLog {
   }
 
   /**
-   * Makes a snapshot of this server's own state machine the newest one; one call at a time. Where a
-   * newer one was received meanwhile, that one stays and is the result. Rejects with what `content`
-   * throws; nothing is changed then.
+   * Saves a snapshot of the local state machine. Calls must not overlap. If a newer snapshot arrives in the
+   * meantime, that one is kept and returned. If `content` throws, this rejects and nothing changes.
    * @throws StorageFailure, StorageClosed
    */
   async saveSnapshot(
@@ -213,7 +211,7 @@ export class RaftStorage implements DurableLog {
     invariant(!this.#isSaving, "one snapshot is saved at a time");
     this.#isSaving = true;
     try {
-      // A failure of what the state machine delivers is not one of the disk.
+      // An error from the state machine's content is not a disk failure.
       let isForeign = false;
       const watched = async function* (this: RaftStorage): AsyncIterable<Uint8Array> {
         try {
@@ -247,7 +245,7 @@ export class RaftStorage implements DurableLog {
     }
   }
 
-  /** Waits for what is under way, closes the files and lets the folder go. */
+  /** Waits for operations in flight, closes the files and releases the directory lock. */
   async close(): Promise<void> {
     if (this.#refusal instanceof StorageClosed) return;
     this.#refusal = new StorageClosed(this.#foundation.dir);
@@ -291,7 +289,7 @@ export class RaftStorage implements DurableLog {
     } catch (error) {
       if (isHarmless()) throw error;
       if (error instanceof DataFolderLost) throw error;
-      // Whatever went wrong, what is on disk is not known now.
+      // After any other error, the state of the disk is unknown.
       const failure = new StorageFailure(this.#foundation.dir, error);
       this.#refusal ??= failure;
       const isBug = error instanceof InvariantViolation || error instanceof RangeError;
