@@ -1,4 +1,4 @@
-// A batch against a mesh that fails single items, which a real one does too rarely to test.
+// Tests a batch against a fake mesh that fails individual items, which a real mesh does too rarely to test.
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { SubmitTaskResponse } from "../../src/gen/mesh/v1/task_service.js";
@@ -26,7 +26,7 @@ function refusal(code: string, httpStatus: number): MeshRefusal {
   return new MeshRefusal(problem);
 }
 
-/** `calls` has the accepted rows of each call. */
+/** `calls` records the rows that each call accepted. */
 function meshWith(failureOf: () => Error | undefined, queueError = refusal("forbidden", 403)) {
   const calls: number[][] = [];
   const mesh: RelayMesh = {
@@ -73,7 +73,7 @@ test.for(["keyLine", "debounceLine"] as const)(
   },
 );
 
-test("a key of a queue that is not ordered goes in one call", async () => {
+test("rows that share a key in an unordered queue are sent in one call", async () => {
   const { mesh, calls } = meshWith(() => undefined, refusal("not_found", 404));
 
   await new Batch(mesh, rowsOf(["a", "a", "a"])).submit(NO_BLOCKERS);

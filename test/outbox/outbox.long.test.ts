@@ -132,7 +132,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     await expect(client.get(rolledBack)).rejects.toMatchObject({ code: "not_found" });
   });
 
-  test("a commit notifies the relays, also while another transaction is open", async () => {
+  test("a commit notifies the relays, even while another transaction is open", async () => {
     const listener = await pool.connect();
     onTestFinished(() => listener.release(true));
     let notifications = 0;
@@ -209,7 +209,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     expect(await taskOf(ids[0] ?? "")).toMatchObject({ data: 1 });
   });
 
-  test("a row of an unknown type waits for its worker, and holds only what must follow it", async () => {
+  test("a row of an unknown type waits for its worker, and blocks only rows that must follow it", async () => {
     const key = { queue: "ledger", concurrencyKey: "deploy" };
     const first = await insert("deployed-later", "1", key);
     await insert("deployed-later", "2", { queue: "tenants", concurrencyKey: "acme" });
@@ -233,7 +233,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     expect(order).toEqual([second, first]);
   });
 
-  test("more waiting rows than fit in a batch do not hold up a new row", async () => {
+  test("more waiting rows than fit in a batch do not block a new row", async () => {
     await pool.query(
       "INSERT INTO taskmesh_outbox (type) SELECT 'misspelled' FROM generate_series(1, 1100)",
     );
@@ -274,7 +274,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     await expect.poll(() => seen).toEqual([1, 2]);
   });
 
-  test("debounced rows become one task with the latest data, also if an earlier one is resent", async () => {
+  test("debounced rows become one task with the latest data, even if an earlier one is resent", async () => {
     const options = { queue: "debounced", debounce: { key: "document", delayMs: 600_000 } };
     const ids = [];
     for (const data of ["1", "2", "3"]) ids.push(await insert("process", data, options));
@@ -331,7 +331,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       });
     });
 
-    test("writes on a transaction of Drizzle", async () => {
+    test("writes on a Drizzle transaction", async () => {
       const db = drizzle(pool);
       const failed = db.transaction(async (tx) => {
         await outbox.submit(fromDrizzle(tx, sql), "process", data);

@@ -3,8 +3,8 @@ import { WeightedSemaphore } from "../../src/platform/collections/weighted-semap
 
 const LONG_MS = 60_000;
 
-describe("a semaphore with weights", () => {
-  test("admits in the order of arrival, as much as it holds", async () => {
+describe("a weighted semaphore", () => {
+  test("admits in FIFO order up to its capacity", async () => {
     const semaphore = new WeightedSemaphore(10);
     const admitted: string[] = [];
     const ask = (name: string, weight: number) =>
@@ -22,7 +22,7 @@ describe("a semaphore with weights", () => {
     expect(admitted).toEqual(["a", "b", "c", "d"]);
   });
 
-  test("lets the next one in when one in front has given up", async () => {
+  test("admits the next waiter when an earlier one times out", async () => {
     const semaphore = new WeightedSemaphore(10);
     await semaphore.acquire(6, LONG_MS);
     const heavy = semaphore.acquire(5, 1);

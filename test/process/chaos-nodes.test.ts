@@ -1,4 +1,4 @@
-// Processes of nodes, frozen and killed on purpose through the gateway, where `up` runs them.
+// Tests freezing and killing node processes through the gateway, in a mesh run by `up`.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { cli } from "../cli/built-cli.js";
 import { MeshProcess } from "../support/mesh-process.js";
@@ -21,8 +21,8 @@ const stateOf = async (id: string): Promise<string | undefined> => {
 const becomes = (id: string, state: string): Promise<true> =>
   waitFor(`${id} is ${state}`, async () => (await stateOf(id)) === state && true, 30_000);
 
-describe("processes of nodes", { timeout: 90_000 }, () => {
-  test("stand still until they are told to go on, or their time is over", async () => {
+describe("node processes", { timeout: 90_000 }, () => {
+  test("stay frozen until they are resumed or the duration expires", async () => {
     const id = await mesh.followerId();
     const pid = mesh.nodePid(id);
 
@@ -39,7 +39,7 @@ describe("processes of nodes", { timeout: 90_000 }, () => {
     expect(mesh.nodePid(id)).toBe(pid);
   });
 
-  test("stay down once killed, until all is healed", async () => {
+  test("stay down once killed, until all faults are healed", async () => {
     const id = await mesh.followerId();
     const pid = mesh.nodePid(id);
 
@@ -53,7 +53,7 @@ describe("processes of nodes", { timeout: 90_000 }, () => {
     expect(mesh.nodePid(id)).not.toBe(pid);
   });
 
-  test("are restarted once, however often the call comes with its key", async () => {
+  test("restart once if the call is repeated with the same idempotency key", async () => {
     const id = await mesh.followerId();
     const before = mesh.nodePid(id);
     const headers = { "idempotency-key": "again" };
@@ -69,7 +69,7 @@ describe("processes of nodes", { timeout: 90_000 }, () => {
     await mesh.whole();
   });
 
-  test("go on when the gateway that froze them is gone", async () => {
+  test("resume when the gateway that froze them exits", async () => {
     const id = await mesh.followerId();
     await act(id, { action: "freeze" });
     await becomes(id, "frozen");
@@ -79,7 +79,7 @@ describe("processes of nodes", { timeout: 90_000 }, () => {
     await mesh.whole();
   });
 
-  test("are known by name, and take what is asked for alone", async () => {
+  test("reject an unknown node id or an invalid field", async () => {
     const unknown = await act("n9", { action: "freeze" });
     const odd = await act("n1", { action: "resume", forMs: 5 });
 
@@ -87,7 +87,7 @@ describe("processes of nodes", { timeout: 90_000 }, () => {
     expect([odd.status, odd.body.code]).toEqual([422, "invalid_field"]);
   });
 
-  test("end with `up` though they stand still, however that ends", async () => {
+  test("exit with `up` even if frozen, on SIGINT or SIGKILL", async () => {
     for (const signal of ["SIGINT", "SIGKILL"] as const) {
       await mesh.whole();
       const [frozen = "", killed = ""] = mesh.nodeIds;

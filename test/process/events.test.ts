@@ -1,5 +1,4 @@
-// GET /events of a real mesh that is hurt meanwhile: the follower misses nothing and hears nothing
-// twice.
+// Tests GET /events on a real mesh during fault injection. The client must receive every event exactly once.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { byPlace, EventClient } from "../support/event-client.js";
@@ -12,7 +11,7 @@ interface Load {
   readonly ids: readonly string[];
 }
 
-describe("the stream of events", { timeout: 120_000 }, () => {
+describe("the event stream", { timeout: 120_000 }, () => {
   let mesh: MeshProcess;
   beforeAll(async () => {
     mesh = await MeshProcess.start();
@@ -52,14 +51,14 @@ describe("the stream of events", { timeout: 120_000 }, () => {
       const statuses = client.statusesOf(id);
       expect(statuses.filter((status) => status === "completed")).toHaveLength(1);
       expect([statuses[0], statuses.at(-1)]).toEqual(["pending", "completed"]);
-      // Given away as often as it came back.
+      // Each transition to pending is followed by one assignment.
       expect(statuses.filter((status) => status === "running")).toHaveLength(
         statuses.filter((status) => status === "pending").length,
       );
     }
   });
 
-  test("goes on where Redis is emptied, and gateway and leader are killed before it is filled again", async () => {
+  test("continues if Redis is flushed and the gateway and leader are killed before it is restored", async () => {
     const client = new EventClient(`${mesh.http.url}/events?type=process`);
     await waitFor("the events are open", () => client.isOpen);
     const before = await submit("before");
@@ -76,7 +75,7 @@ describe("the stream of events", { timeout: 120_000 }, () => {
     const isTold = (id: string): boolean => client.statusesOf(id).includes("completed");
     await waitFor("the client has heard of every end that came after", () => after.every(isTold));
     client.close();
-    // What was told before Redis was emptied, and is lost with it, is not told again.
+    // After a reset, events that were lost with Redis are not resent.
     if (client.resets === 0) expect(before.filter((id) => !isTold(id))).toEqual([]);
     const places = client.told.map(({ at }) => at);
     expect(places).toEqual([...new Set(places)].sort(byPlace));

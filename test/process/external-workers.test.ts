@@ -1,12 +1,12 @@
-// Workers in processes of their own, beside a mesh whose nodes are processes, too: any of them may be killed
-// or frozen at any moment, and every task still runs to one end, never in two places by one fence.
+// Tests external worker processes with a mesh of node processes, killing or freezing either kind. Every task
+// must finish once, and no fence may start twice.
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { ExternalWorkerProcess } from "../support/external-worker.js";
 import { Journal } from "../support/journal.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** Long enough for a busy machine: half of it is left when a worker has found out that its node is frozen. */
+/** Long enough for a busy machine. Half of it remains when a worker detects that its node is frozen. */
 const LEASE_MS = 3_000;
 
 let mesh: MeshProcess;
@@ -37,7 +37,7 @@ async function attach(name: string, nodes: readonly string[]): Promise<ExternalW
 const addressOf = async (id: string): Promise<string> =>
   (await mesh.http.workers()).find((one) => one.id === id)?.address ?? "";
 
-/** Submits tasks and waits until they run, on whichever worker. */
+/** Submits tasks and waits until all have started. */
 async function running(count: number, ms: number): Promise<string[]> {
   const tasks = await Promise.all(
     Array.from({ length: count }, () => mesh.http.submit({ type: "hold", data: { ms } })),
@@ -47,7 +47,7 @@ async function running(count: number, ms: number): Promise<string[]> {
   return ids;
 }
 
-/** Every task has one end that counts, and no fence was started twice. */
+/** Checks that every task completed and that no fence was started twice. */
 async function expectOneEndEach(ids: readonly string[]): Promise<void> {
   for (const id of ids) {
     const task = await mesh.http.ended(id);
@@ -59,7 +59,7 @@ async function expectOneEndEach(ids: readonly string[]): Promise<void> {
 }
 
 describe("an external worker", { timeout: 120_000 }, () => {
-  test("that is killed loses nothing: another one runs its tasks", async () => {
+  test("that is killed has its tasks run by another", async () => {
     const address = await addressOf("n1");
     const doomed = await attach("doomed", [address]);
     const ids = await running(4, 2_000);
@@ -71,7 +71,7 @@ describe("an external worker", { timeout: 120_000 }, () => {
     for (const id of ids) expect((await mesh.http.task(id)).workerId).toMatch(/^heir~/);
   });
 
-  test("that is frozen gives its tasks up, and is told so when it wakes", async () => {
+  test("that is frozen loses its tasks, and aborts them when it resumes", async () => {
     const address = await addressOf("n2");
     const frozen = await attach("frozen", [address]);
     const ids = await running(2, 3 * LEASE_MS);
@@ -89,7 +89,7 @@ describe("an external worker", { timeout: 120_000 }, () => {
     await expectOneEndEach(ids);
   });
 
-  test("goes on with its tasks when its node is killed, also where that leads", async () => {
+  test("continues its tasks when its node is killed, even if that node leads", async () => {
     const leader = await mesh.leaderId();
     const worker = await attach("mover", [await addressOf(leader)]);
     const ids = await running(4, 4_000);
@@ -103,7 +103,7 @@ describe("an external worker", { timeout: 120_000 }, () => {
     });
   });
 
-  test("leaves a node that is frozen, and goes on with its tasks", async () => {
+  test("moves off a frozen node and continues its tasks", async () => {
     const leader = await mesh.leaderId();
     const node = mesh.nodeIds.find((id) => id !== leader) ?? "";
     const worker = await attach("leaver", [await addressOf(node)]);
@@ -120,7 +120,7 @@ describe("an external worker", { timeout: 120_000 }, () => {
     for (const id of ids) expect(journal.of(id, "started")).toHaveLength(1);
   });
 
-  test("keeps its task through a handler that lets nothing else run for longer than the lease", async () => {
+  test("keeps its task while a handler blocks for longer than the lease", async () => {
     await attach("busy", [await addressOf("n1")]);
 
     const { id } = await mesh.http.submit({ type: "block", data: { ms: 3 * LEASE_MS } });

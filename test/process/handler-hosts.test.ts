@@ -1,11 +1,11 @@
-// Handlers that do their worst, on a mesh of processes: what they cost is their own attempts.
+// Tests misbehaving handlers on a mesh of processes. They may fail only their own attempts.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { HealthView } from "../support/mesh-http.js";
 import { Journal, journalHandlers } from "../support/journal.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** Some leases, and longer than an election takes. */
+/** Several leases long, and longer than an election. */
 const BLOCK_MS = 3_000;
 
 let mesh: MeshProcess;
@@ -26,8 +26,8 @@ afterAll(async () => {
 const term = async () => (await mesh.http.cluster()).leader?.term;
 const pids = () => mesh.nodeIds.map((id) => mesh.nodePid(id));
 
-describe("a handler that lets nothing else run", { timeout: 60_000 }, () => {
-  test("runs once, on every node at once too, costs no election, and other types go on", async () => {
+describe("a handler that blocks the event loop", { timeout: 60_000 }, () => {
+  test("runs once, causes no election and does not block other types, even on every node at once", async () => {
     await mesh.whole();
     const before = await term();
     const blocks = { type: "block", data: { ms: BLOCK_MS } };
@@ -58,8 +58,8 @@ describe("a handler that lets nothing else run", { timeout: 60_000 }, () => {
   });
 });
 
-describe("a handler that ends what it runs in", { timeout: 60_000 }, () => {
-  test("ends no node: its task is dead with a reason, and health says what happens until it is over", async () => {
+describe("a handler that exits its host", { timeout: 60_000 }, () => {
+  test("makes its task dead and degrades health, but kills no node", async () => {
     await mesh.whole();
     const [before, running] = [await term(), pids()];
     const { id } = await mesh.http.submit({
@@ -88,8 +88,8 @@ describe("a handler that ends what it runs in", { timeout: 60_000 }, () => {
   });
 });
 
-describe("a handler that throws what cannot be read", { timeout: 60_000 }, () => {
-  test("fails as any other does", async () => {
+describe("a handler that throws an unreadable value", { timeout: 60_000 }, () => {
+  test("fails its task normally", async () => {
     await mesh.whole();
     const running = pids();
     const { id } = await mesh.http.submit({ type: "throws-odd", maxAttempts: 1 });

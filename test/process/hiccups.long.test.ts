@@ -41,7 +41,7 @@ afterAll(async () => {
   journal.remove();
 });
 
-/** Every current process takes tasks, and one more task has been through the log. */
+/** Waits until every process accepts tasks and one more task has finished. */
 async function recovered() {
   await waitFor(
     "every process takes tasks",
@@ -72,7 +72,7 @@ async function expectUninterrupted(ids: string[]) {
     expect(task).toMatchObject({ status: "running", history: [] });
 }
 
-/** The attempts were ended by crash detection, not by the lease. */
+/** Checks that crash detection, and not lease expiry, ended the attempts. */
 async function expectTakenOver(ids: string[]) {
   expect(ids).not.toEqual([]);
   const tasks = await waitFor(

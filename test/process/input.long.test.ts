@@ -1,4 +1,4 @@
-// Input as people send it, through HTTP, nginx, the CLI and the SDK, against real processes.
+// Tests realistic user input through HTTP, nginx, the CLI and the SDK, against real processes.
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";

@@ -1,5 +1,5 @@
-// A leader whose process is killed is replaced since its machine refuses to connect, not since an
-// election timeout has passed: here that would take longer than the test waits.
+// Tests that a killed leader is replaced as soon as its port refuses connections. The election timeout here is
+// longer than the test waits.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
@@ -20,7 +20,7 @@ afterAll(async () => {
   await mesh.close();
 }, 60_000);
 
-test("a leader that is killed is replaced within its successors' election timeout", async () => {
+test("a killed leader is replaced before the election timeout", async () => {
   const killed = await mesh.leaderId();
 
   process.kill(mesh.nodePid(killed), "SIGKILL");

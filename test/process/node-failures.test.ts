@@ -1,14 +1,14 @@
-// Ten thousand tasks through real processes, undisturbed and with processes killed and frozen in the
-// middle of them: everything acknowledged is completed, once.
+// Runs 10,000 tasks through real processes, with and without killing or freezing them midway. Every
+// acknowledged task must complete once.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { Journal, journalHandlers } from "../support/journal.js";
 import { expectCompletedOnce, submitLoad } from "../support/mesh-load.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** The promise is two seconds; the machine that tests may be busy with other things. */
+/** The target is two seconds, but the test machine may be busy. */
 const ACCEPTS_AGAIN_MS = 5_000;
-/** Behind one gateway, clients wait until its process has started anew, beside the load. */
+/** With a single gateway, clients wait for its process to restart under load. */
 const GATEWAY_IS_BACK_MS = 30_000;
 
 const MAX_LOSSES = 3;
@@ -31,7 +31,7 @@ afterAll(async () => {
   journal.remove();
 }, 60_000);
 
-/** Submits a load, calls `hurt` when half of it is acknowledged, and waits for all of it. */
+/** Submits `count` tasks, calls `injectFault` when half are acknowledged, and waits for the rest. */
 async function loadWhile(queue: string, count: number, injectFault: () => Promise<void>) {
   let faultInjection: Promise<void> | undefined;
   const onProgress = (acknowledged: number): void => {
@@ -42,7 +42,7 @@ async function loadWhile(queue: string, count: number, injectFault: () => Promis
   return acknowledged;
 }
 
-/** Kills a process and measures until a submission is accepted again. */
+/** Kills a process and waits up to `withinMs` until a submission is accepted again. */
 async function killAndSubmit(pid: number, withinMs = ACCEPTS_AGAIN_MS): Promise<void> {
   process.kill(pid, "SIGKILL");
   await waitFor(
@@ -53,7 +53,7 @@ async function killAndSubmit(pid: number, withinMs = ACCEPTS_AGAIN_MS): Promise<
 }
 
 describe("ten thousand tasks", { timeout: 120_000 }, () => {
-  test("are each completed once by a mesh that nothing happens to, and run no oftener than it says", async () => {
+  test("each complete once without faults, and start no more often than their history shows", async () => {
     const acknowledged = await submitLoad(mesh.http, {
       count: 10_000,
       queue: "calm",
@@ -63,7 +63,7 @@ describe("ten thousand tasks", { timeout: 120_000 }, () => {
 
     expect(new Set(acknowledged).size).toBe(10_000);
     await expectCompletedOnce(mesh.http, "calm", acknowledged);
-    // One attempt, unless the machine was so busy that a node lost its lease: the history says so.
+    // Expect one attempt, unless a busy machine cost a node its lease, which the history records.
     const starts = journal.starts();
     const odd = (await mesh.http.tasksOf("calm")).filter(({ id, history }) => {
       const started = starts.get(id) ?? 0;
@@ -72,7 +72,7 @@ describe("ten thousand tasks", { timeout: 120_000 }, () => {
     expect(odd).toEqual([]);
   });
 
-  test("are each completed once though the leader is killed in the middle", async () => {
+  test("each complete once if the leader is killed midway", async () => {
     const leader = await mesh.leaderId();
 
     const acknowledged = await loadWhile("leader-killed", 10_000, () =>
@@ -83,7 +83,7 @@ describe("ten thousand tasks", { timeout: 120_000 }, () => {
     await mesh.whole();
   });
 
-  test("are each completed once though a follower is killed in the middle", async () => {
+  test("each complete once if a follower is killed midway", async () => {
     const follower = await mesh.followerId();
 
     const acknowledged = await loadWhile("follower-killed", 10_000, () =>
@@ -94,7 +94,7 @@ describe("ten thousand tasks", { timeout: 120_000 }, () => {
     await mesh.whole();
   });
 
-  test("are each completed once though the gateway is killed in the middle", async () => {
+  test("each complete once if the gateway is killed midway", async () => {
     const acknowledged = await loadWhile("gateway-killed", 10_000, () =>
       killAndSubmit(mesh.gatewayPid(), GATEWAY_IS_BACK_MS),
     );
@@ -103,8 +103,8 @@ describe("ten thousand tasks", { timeout: 120_000 }, () => {
   });
 });
 
-describe("a task that ends the process of each node that runs it", { timeout: 150_000 }, () => {
-  test("is dead after a few of them, and the mesh goes on", async () => {
+describe("a task that crashes every node that runs it", { timeout: 150_000 }, () => {
+  test("is dead after a few crashes, and the mesh keeps working", async () => {
     const { id } = await mesh.http.submit({ type: "lethal", maxAttempts: 100 });
 
     const task = await mesh.http.ended(id);
@@ -117,8 +117,8 @@ describe("a task that ends the process of each node that runs it", { timeout: 15
   });
 });
 
-describe("a node that is frozen", { timeout: 60_000 }, () => {
-  test("loses its task to another; woken up, it stops the handler and its late result is refused", async () => {
+describe("a frozen node", { timeout: 60_000 }, () => {
+  test("loses its task, aborts the handler when it resumes, and has its late result rejected", async () => {
     await mesh.whole();
     const { id } = await mesh.http.submit({ type: "stubborn", data: { ms: 5_000 } });
     const first = await waitFor("it is started", () => journal.of(id, "started")[0]);
@@ -137,7 +137,8 @@ describe("a node that is frozen", { timeout: 60_000 }, () => {
     expect(task).toMatchObject({ status: "completed", fence: second.fence });
     expect(task.result).toEqual({ pid: second.pid });
     expect(task.workerId).not.toBe(workerId);
-    // Lost where the frozen node led: its successor cannot know that it lives.
+    // The outcome is lost if the frozen node was the leader, because its successor cannot know that it is
+    // alive.
     expect(task.history.map(({ outcome }) => outcome)).toEqual([
       expect.stringMatching(/^(lapsed|lost)$/),
       "completed",

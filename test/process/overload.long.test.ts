@@ -31,7 +31,7 @@ function throttle(pids: number[]) {
 }
 
 test(
-  "a starved mesh keeps its leader and says what it accepted",
+  "a starved mesh keeps its leader and reports exactly what it accepted",
   { timeout: 180_000 },
   async () => {
     const mesh = await MeshProcess.start();

@@ -132,7 +132,9 @@ test("a frozen worker starts no prefetched task after a pause, and shows one run
   expect(Math.max(...shown.map(({ running }) => running))).toBeLessThanOrEqual(1);
 });
 
-/** Returns how many of the tasks have started since the call was acknowledged. */
+/**
+ * Pauses the queue or cancels the tasks. The returned function counts the starts since that was acknowledged.
+ */
 async function stop(call: string, queue: string, ids: string[]): Promise<() => number> {
   if (call === "pause") await mesh.http.expectOk("POST", `/queues/${queue}/pause`);
   else await Promise.all(ids.map((id) => mesh.http.call("DELETE", `/tasks/${id}`)));

@@ -1,5 +1,5 @@
-// Redis killed, stopped and wiped under load: submissions go on being accepted, and everything that
-// was acknowledged is completed after it is back.
+// Kills, stops and wipes Redis under load. Submissions must still be accepted, and every acknowledged task must
+// complete once Redis is back.
 import { rmSync } from "node:fs";
 import path from "node:path";
 import { Redis } from "ioredis";
@@ -9,10 +9,10 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { RedisServer } from "../support/redis-server.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** Tasks that wait when Redis loses everything. */
+/** Number of pending tasks when Redis loses its data. */
 const PENDING = Number(process.env["PENDING_TASKS"] ?? 4_000);
 
-/** One submission after the other, for as long as it is not stopped. */
+/** Submits tasks one after another until it is stopped. */
 class SteadySubmitter {
   readonly #mesh: MeshProcess;
   readonly #queue: string;
@@ -59,7 +59,7 @@ async function redisConnected(mesh: MeshProcess, connected: boolean): Promise<vo
   );
 }
 
-/** What `taskmesh verify` finds. */
+/** Returns the contradictions that `taskmesh verify` finds. */
 async function contradictions(mesh: MeshProcess): Promise<readonly unknown[]> {
   const found = await mesh.http.expectOk<{ readonly contradictions: readonly unknown[] }>(
     "POST",
@@ -68,14 +68,14 @@ async function contradictions(mesh: MeshProcess): Promise<readonly unknown[]> {
   return found.contradictions;
 }
 
-describe("the Redis that up has started", { timeout: 90_000 }, () => {
+describe("the Redis that up starts", { timeout: 90_000 }, () => {
   let mesh: MeshProcess;
   beforeAll(async () => {
     mesh = await MeshProcess.start();
   }, 120_000);
   afterAll(() => mesh.close(), 60_000);
 
-  test("is brought back after kill -9; no submission is refused, and all are completed", async () => {
+  test("is restarted after kill -9, with no submission rejected and every task completed", async () => {
     const submitter = new SteadySubmitter(mesh, "redis-killed");
     await submitter.acknowledges(50);
     const before = mesh.redis().pid;
@@ -91,7 +91,7 @@ describe("the Redis that up has started", { timeout: 90_000 }, () => {
     await expectCompletedOnce(mesh.http, "redis-killed", acknowledged);
   });
 
-  test("may be wiped: what is acknowledged and unfinished is completed all the same", async () => {
+  test("can be wiped without losing acknowledged, unfinished tasks", async () => {
     const slow = await Promise.all(
       Array.from({ length: 150 }, () =>
         mesh.http.submit({ type: "sleep", data: { ms: 300 }, queue: "wiped" }),
@@ -111,13 +111,13 @@ describe("the Redis that up has started", { timeout: 90_000 }, () => {
     });
   });
 
-  test("may lose its data folder while many tasks wait: all of them run", async () => {
+  test("can lose its data folder with a large backlog, and every task still runs", async () => {
     await mesh.http.expectOk("POST", "/queues/deleted/pause");
     const ids = await submitLoad(mesh.http, { count: PENDING, queue: "deleted", type: "process" });
     await waitFor("all of them wait", async () => (await mesh.http.counts()).pending === PENDING);
     const before = mesh.redis().pid;
 
-    // The files of a process that runs go on to exist for it alone.
+    // Deleted files remain open in the running process, so kill it too.
     const files = path.join(mesh.dataDir, "redis", "appendonlydir");
     rmSync(files, { recursive: true, force: true, maxRetries: 5 });
     process.kill(before, "SIGKILL");
@@ -134,7 +134,7 @@ describe("the Redis that up has started", { timeout: 90_000 }, () => {
     expect(await contradictions(mesh)).toEqual([]);
   });
 
-  test("is full of the truth again after a wipe: finished tasks can be read as before", async () => {
+  test("is restored after a wipe, including finished tasks", async () => {
     const ids = await submitLoad(mesh.http, { count: 1_000, queue: "kept", type: "process" });
     await expectCompletedOnce(mesh.http, "kept", ids);
     const counts = await mesh.http.counts();
@@ -151,7 +151,7 @@ describe("the Redis that up has started", { timeout: 90_000 }, () => {
   });
 });
 
-describe("a Redis that REDIS_URL names", { timeout: 90_000 }, () => {
+describe("an external Redis at REDIS_URL", { timeout: 90_000 }, () => {
   let mesh: MeshProcess;
   let redis: RedisServer;
   beforeAll(async () => {
@@ -163,7 +163,7 @@ describe("a Redis that REDIS_URL names", { timeout: 90_000 }, () => {
     await redis.stop();
   }, 60_000);
 
-  test("may be away for a while: submissions go on being accepted, and all are completed", async () => {
+  test("can be unavailable for a while, with no submission rejected and every task completed", async () => {
     const submitter = new SteadySubmitter(mesh, "redis-away");
     await submitter.acknowledges(50);
 
@@ -180,7 +180,7 @@ describe("a Redis that REDIS_URL names", { timeout: 90_000 }, () => {
     expect(await contradictions(mesh)).toEqual([]);
   });
 
-  test("is left running, and its keys stay, when up ends", async () => {
+  test("keeps running and keeps its keys when up exits", async () => {
     const { code } = await mesh.signal("SIGINT");
 
     expect(code).toBe(0);

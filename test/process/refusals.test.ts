@@ -1,4 +1,4 @@
-// What `taskmesh up` says where it cannot start: one line, an exit code, and nothing left running.
+// Tests that a failed `taskmesh up` prints one line, exits with an error code and leaves nothing running.
 import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -29,7 +29,7 @@ function environment(): NodeJS.ProcessEnv {
   };
 }
 
-/** Runs `up` to its end and looks for what it leaves behind. */
+/** Runs `up` until it exits, and reports any processes that it left running. */
 async function refused(args: readonly string[], env: NodeJS.ProcessEnv = environment()) {
   const child: ChildProcess = startCli(["up", ...args], env);
   const children = new Set<number>();
@@ -52,7 +52,7 @@ function isAlive(pid: number): boolean {
   }
 }
 
-describe("up refuses, in one line and leaving nothing behind", () => {
+describe("up fails with one line and leaves nothing behind for", () => {
   let holder: Server;
   let taken: number;
   beforeAll(async () => {
@@ -62,14 +62,14 @@ describe("up refuses, in one line and leaving nothing behind", () => {
   });
   afterAll(() => void holder.close());
 
-  /** It names this process where the system tells. */
+  /** On Linux, the message names the process that holds the port. */
   const takenLine = (setting: string): string => {
     const by = process.platform === "linux" ? ` by pid ${process.pid} \\(.+\\)` : "";
     const line = `^taskmesh: port ${taken} on 127.0.0.1 is in use${by} \\(change it with ${setting}\\)$`;
     return expect.stringMatching(new RegExp(line)) as string;
   };
 
-  test("a gateway port that is taken", async () => {
+  test("a gateway port in use", async () => {
     const env = { ...environment(), TASKMESH_GATEWAY_PORT: String(taken) };
 
     const { code, lines, left } = await refused([], env);
@@ -79,7 +79,7 @@ describe("up refuses, in one line and leaving nothing behind", () => {
     expect(left).toEqual([]);
   });
 
-  test("a node's port that is taken", async () => {
+  test("a node port in use", async () => {
     const env = { ...environment(), TASKMESH_GRPC_PORT: String(taken) };
 
     const { code, lines, left } = await refused([], env);
@@ -89,7 +89,7 @@ describe("up refuses, in one line and leaving nothing behind", () => {
     expect(left).toEqual([]);
   });
 
-  test("a REDIS_URL where nobody answers", async () => {
+  test("an unreachable REDIS_URL", async () => {
     const env = { ...environment(), REDIS_URL: "redis://127.0.0.1:1" };
 
     const { code, lines, left } = await refused([], env);
@@ -101,7 +101,7 @@ describe("up refuses, in one line and leaving nothing behind", () => {
     expect(await Promise.all(ports.map(isFree))).toEqual([true, true, true, true]);
   });
 
-  test("a flag that it does not know", async () => {
+  test("an unknown flag", async () => {
     const { code, lines, left } = await refused(["--nods", "5"]);
 
     expect(lines).toEqual([expect.stringContaining("unknown option '--nods'")]);
@@ -109,7 +109,7 @@ describe("up refuses, in one line and leaving nothing behind", () => {
     expect(left).toEqual([]);
   });
 
-  test("a value of the config that is out of bounds, by file, line and path", async () => {
+  test("an out-of-range config value, reported with its file, line and key", async () => {
     const file = path.join(folder, "cluster.config.json");
     writeFileSync(file, '{\n  "nodes": { "count": 99 }\n}\n');
 

@@ -1,4 +1,4 @@
-// Scenarios as a shell sees them: the figures, the verdict, and nothing left behind.
+// Runs scenarios through the CLI, and checks their figures, verdict and cleanup.
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -23,7 +23,7 @@ interface Report {
   readonly promises: readonly { readonly promise: string; readonly held: boolean }[];
 }
 
-/** Scenarios make their folders here, so that what they leave behind can be seen. */
+/** Scenarios create their folders here, so that leftovers can be detected. */
 const temporary = mkdtempSync(path.join(tmpdir(), "taskmesh-scenarios-"));
 const env = { TMPDIR: temporary };
 
@@ -37,7 +37,7 @@ function reportOf({ code, stdout, stderr }: Ended): Report {
 }
 
 describe("taskmesh scenario", { timeout: 120_000 }, () => {
-  test("kill-worker shows how soon the tasks of a killed node run elsewhere", async () => {
+  test("kill-worker reports how quickly a killed node's tasks are reassigned", async () => {
     const ended = await cli(["scenario", "kill-worker", "--tasks", "12", "--json"], env);
 
     const { scenario, held, figures, promises } = reportOf(ended);
@@ -56,14 +56,14 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
     expect(figures["movedTasks"]).toBeGreaterThan(0);
   });
 
-  test("partition holds with TLS and tokens, too", async () => {
+  test("partition also passes with TLS and tokens", async () => {
     const ended = await cli(["scenario", "partition", "--secured", "--for", "2s", "--json"], env);
 
     const { held, promises } = reportOf(ended);
     expect([held, promises.filter((one) => !one.held)]).toEqual([true, []]);
   });
 
-  test("priority shows that high tasks overtake, and that each kind keeps its order", async () => {
+  test("priority shows that high-priority tasks overtake, in FIFO order within each priority", async () => {
     const { held, figures } = reportOf(
       await cli(["scenario", "priority", "--tasks", "24", "--json"], env),
     );
@@ -74,7 +74,7 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
   });
 
   test.skipIf(!hasTerminals)(
-    "shows who runs what, and with --pause waits for Enter at each step (needs script)",
+    "shows each node's tasks, and with --pause waits for Enter at each step (needs script)",
     async () => {
       const sizes = ["--tasks", "4", "--task-ms", "1000"];
       const command = [process.execPath, cliEntry, "scenario", "kill-worker", "--pause", ...sizes];
@@ -88,7 +88,7 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
 
         terminal.type("\r");
         await terminal.shows(/next: kill -9 n\d[^]*Enter to continue/);
-        // They end while one looks: there are new ones when it goes on.
+        // The tasks finish during the pause, so the scenario submits new ones when it continues.
         await terminal.shows("4/4 tasks finished");
         terminal.type("\r");
         await terminal.shows("another batch is submitted");
@@ -104,13 +104,13 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
     },
   );
 
-  test("--pause is refused where nobody can press Enter", async () => {
+  test("--pause is rejected without a terminal", async () => {
     const { code, stderr } = await cli(["scenario", "priority", "--pause"], env);
 
     expect([code, stderr]).toEqual([2, "taskmesh: --pause waits for Enter: it needs a terminal\n"]);
   });
 
-  test("ends everything that it started when it is told to stop", async () => {
+  test("stops all its child processes on SIGINT", async () => {
     const child = startCli(["scenario", "kill-worker", "--task-ms", "60000", "--json"], env);
     let story = "";
     child.stderr?.on("data", (chunk: Buffer) => (story += chunk.toString()));
@@ -130,7 +130,7 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
     [["scenario"], "no scenario was specified: expected one of kill-worker, "],
     [["scenario", "kill-all"], "unknown scenario kill-all: expected one of kill-worker, "],
     [["scenario", "kill-worker", "--tasks", "0"], "--tasks 0: expected an integer from 1 to "],
-  ])("%j gets one line and exit code 2", async (args, line) => {
+  ])("%j prints one line and exits with code 2", async (args, line) => {
     const { code, stdout, stderr } = await cli(args);
 
     expect([code, stdout]).toEqual([2, ""]);
@@ -138,7 +138,7 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
     expect(stderr.trimEnd().split("\n")).toHaveLength(1);
   });
 
-  test("without a Redis server says so in one line", async () => {
+  test("reports a missing Redis server in one line", async () => {
     const missing = { ...env, TASKMESH_REDIS_SERVER: "/nowhere/redis-server" };
     const { code, stderr } = await cli(["scenario", "kill-worker"], missing);
 

@@ -1,4 +1,4 @@
-// Nodes that stand still for longer than their lease find out by themselves.
+// Tests that a node detects its own stall if it lasts longer than the lease.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { Journal, journalHandlers } from "../support/journal.js";
 import { MeshProcess } from "../support/mesh-process.js";
@@ -27,7 +27,7 @@ const stallsOf = async (id: string) => {
 };
 
 describe("a node that is frozen for longer than the lease", { timeout: 60_000 }, () => {
-  test("is asked after in vain, keeps its tasks until its lease is over, is told to stop, and counts the stall", async () => {
+  test("is unreachable, loses its tasks when the lease expires, then aborts them and counts the stall", async () => {
     await mesh.whole();
     const leader = await mesh.leaderId();
     const tasks = await Promise.all(

@@ -1,4 +1,4 @@
-// A blocked worker and a frozen one, on default settings: what happens to their tasks, and what operators see.
+// Tests a blocked worker and a frozen one on default settings, checking their tasks and what operators see.
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { STUCK_AFTER_MS } from "../../src/worker/protocol/stuck-watch.js";
 import { ExternalWorkerProcess } from "../support/external-worker.js";

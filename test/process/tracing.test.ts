@@ -1,4 +1,4 @@
-// The trace of a task whose node is killed, as an OTLP receiver gets it from the processes of a mesh.
+// Tests the trace of a task whose node is killed, using a mesh of processes and an OTLP receiver.
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -29,7 +29,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 }, 60_000);
 
-/** Spans that take part in one entry may begin in any order. */
+/** Spans that belong to the same log entry may start in any order. */
 const inTrace = (name: string): ReceivedSpan[] =>
   receiver.of(CLIENT.traceId).filter((span) => span.name === name);
 

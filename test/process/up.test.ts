@@ -1,4 +1,4 @@
-// `taskmesh up` as a user meets it: the first calls, Ctrl+C, a second start, and a death without a word.
+// Tests `taskmesh up` from a user's view: the first calls, Ctrl+C, a restart and kill -9.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { isRunning } from "../cli/built-cli.js";
 import type { HealthView, TaskView, WorkerView } from "../support/mesh-http.js";
@@ -14,8 +14,8 @@ beforeAll(async () => {
 }, 120_000);
 afterAll(() => mesh.close(), 60_000);
 
-describe("the first calls of a newcomer", () => {
-  test("a submission is answered 201 with the task and where it is", async () => {
+describe("a new user's first calls", () => {
+  test("a submission returns 201 with the task and its location", async () => {
     const { status, headers, body } = await mesh.http.call<TaskView>("POST", "/tasks", {
       type: "process",
       data: "Hello World",
@@ -36,14 +36,14 @@ describe("the first calls of a newcomer", () => {
     expect(health.leader?.id).toMatch(/^n[123]$/);
   });
 
-  test("the list of tasks shows it", async () => {
+  test("the task list includes the task", async () => {
     const { status, body } = await mesh.http.call<{ tasks: TaskView[] }>("GET", "/tasks");
 
     expect(status).toBe(200);
     expect(body.tasks.map(({ id }) => id)).toEqual([helloId]);
   });
 
-  test("waiting for it gives its result", async () => {
+  test("waiting for the task returns its result", async () => {
     const task = await mesh.http.expectOk<TaskView>("GET", `/tasks/${helloId}?wait=10s`);
 
     expect(task).toMatchObject({ status: "completed", attempts: 1, error: null });
@@ -51,7 +51,7 @@ describe("the first calls of a newcomer", () => {
     expect(task.workerId).toMatch(/^n[123]$/);
   });
 
-  test("three workers are listed, of which one leads", async () => {
+  test("three workers are listed, one of them the leader", async () => {
     const { body } = await mesh.http.call<{ workers: WorkerView[] }>("GET", "/workers");
 
     expect(body.workers.map(({ id }) => id).sort()).toEqual(["n1", "n2", "n3"]);
@@ -60,8 +60,8 @@ describe("the first calls of a newcomer", () => {
   });
 });
 
-describe("the end of up", () => {
-  test("Ctrl+C leaves no process, no lock and no port taken", async () => {
+describe("stopping up", () => {
+  test("Ctrl+C leaves no process, lock or port in use", async () => {
     const family = mesh.family();
     expect(family.length).toBeGreaterThanOrEqual(5);
 
@@ -73,7 +73,7 @@ describe("the end of up", () => {
     expect(await Promise.all(mesh.ports.map(isFree))).toEqual([true, true, true, true]);
   });
 
-  test("a second start on the same data finds the earlier tasks and goes on", async () => {
+  test("a restart on the same data keeps earlier tasks and runs new ones", async () => {
     await mesh.startAgain();
 
     expect(await mesh.http.task(helloId)).toMatchObject({ status: "completed" });
@@ -90,7 +90,7 @@ describe("the end of up", () => {
     await waitFor("all children are gone", () => !family.some(({ pid }) => isRunning(pid)));
   });
 
-  test("a start after kill -9 finds what was acknowledged before", async () => {
+  test("a restart after kill -9 keeps acknowledged tasks", async () => {
     await mesh.startAgain();
 
     expect(await mesh.http.task(helloId)).toMatchObject({ status: "completed" });

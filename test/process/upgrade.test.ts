@@ -1,5 +1,5 @@
-// A release beside the one before it: a mesh keeps to what all its members understand, and an old release is
-// told by name why it cannot take part any more. The later release is this one, built with a higher version.
+// Tests a rolling upgrade. The mesh uses only the version that all members support, and an old release exits
+// with a clear error afterwards. The later release is this build with a higher version.
 import {
   cpSync,
   mkdtempSync,
@@ -51,7 +51,7 @@ afterEach(async () => {
   rmSync(folder, { recursive: true, force: true });
 }, WAIT_LIMIT_MS);
 
-/** This release's build, in a folder of its own, with the one number counted up. */
+/** Copies this build to its own folder and increments SPOKEN_VERSION. */
 function buildLaterRelease(): string {
   const root = path.join(folder, "later");
   cpSync(path.join(packageRoot, "dist"), path.join(root, "dist"), { recursive: true });
@@ -111,7 +111,7 @@ const versionNow = async (): Promise<number> =>
   (await http.expectOk<{ readonly version: number }>("GET", "/cluster")).version;
 
 test(
-  "nodes are upgraded one by one under a mesh that goes on, and then none of before may come back",
+  "nodes are upgraded one at a time while the mesh runs, and an old release cannot rejoin",
   { timeout: 4 * WAIT_LIMIT_MS },
   async () => {
     for (const id of IDS) startNode(id, packageRoot);

@@ -1,4 +1,4 @@
-// `taskmesh up --watch`: new code of the handlers without a stop.
+// Tests that `taskmesh up --watch` reloads handlers without a restart.
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -21,14 +21,14 @@ afterAll(async () => {
   rmSync(folder, { recursive: true });
 }, 60_000);
 
-/** What the handlers of every node give, by now. */
+/** Returns the distinct results of enough tasks to reach every node. */
 async function answers(type: string): Promise<ReadonlySet<unknown>> {
   const tasks = await Promise.all(Array.from({ length: 12 }, () => mesh.http.submit({ type })));
   const ended = await Promise.all(tasks.map(({ id }) => mesh.http.ended(id)));
   return new Set(ended.map(({ result }) => result));
 }
 
-test("what a module imports has changed: every node runs it, and none has been started again", async () => {
+test("every node reloads a changed import without restarting", async () => {
   await mesh.whole();
   const pids = mesh.nodeIds.map((id) => mesh.nodePid(id));
   expect(await answers("which")).toEqual(new Set(["first"]));

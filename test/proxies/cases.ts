@@ -1,4 +1,4 @@
-// What a worker and a client of either SDK must survive behind a proxy. The nodes' own addresses are
+// Test cases that a worker and a client of either SDK must pass behind a proxy. The nodes' own addresses are
 // firewalled throughout, so nothing can bypass it.
 import { setTimeout as sleep } from "node:timers/promises";
 import {
@@ -137,7 +137,7 @@ export function proxyCases(application: readonly string[]): void {
     });
 
     test.for(["resultBytes", "stepBytes"])(
-      "%s that can never pass fail the attempt",
+      "%s that can never fit fail the attempt",
       async (field, context) => {
         const app = await Application.behind(await proxy(context, "nginx", nginxWith()));
         const [id] = await app.start({ [field]: MIB - 10 });
@@ -147,7 +147,7 @@ export function proxyCases(application: readonly string[]): void {
       },
     );
 
-    test("a submission that can never pass is rejected", async (context) => {
+    test("a submission that can never fit is rejected", async (context) => {
       const app = await Application.behind(await proxy(context, "nginx", nginxWith()));
 
       await expect(app.start({}, 1, MIB - 20)).rejects.toMatchObject({
@@ -175,7 +175,7 @@ export function proxyCases(application: readonly string[]): void {
   });
 
   test("submissions get past a frozen node behind nginx", async (context) => {
-    // With a rotation of their own, submissions reach the frozen node, but never twice in a row.
+    // With their own round-robin upstream, submissions reach the frozen node, but never twice in a row.
     const configuration = `upstream submissions { server node1:50051; server node2:50051; server node3:50051; }
       ${nginxWith("location /mesh.v1.TaskService/StreamSubmissions { grpc_pass grpc://submissions; }")}`;
     const app = await Application.behind(await proxy(context, "nginx", configuration));

@@ -66,7 +66,7 @@ export class RealProxy {
     return `127.0.0.1:${this.port}`;
   }
 
-  /** What it has written to standard error. */
+  /** The proxy's standard error output. */
   get log(): string {
     return this.#log;
   }

@@ -1,4 +1,4 @@
-// Whatever the core says survives the wire: encoded, made bytes, read again, decoded.
+// Tests that every Raft message survives a round trip through the wire encoding.
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { EntryKind as WireEntryKind, ExchangeRequest } from "../../../src/gen/raft/v1/raft.js";
@@ -28,7 +28,7 @@ const envelope = {
 };
 const kind = <K extends Message["kind"]>(name: K) => fc.constant(name);
 
-/** A slice of a larger buffer, as entries read from a segment are. */
+/** A slice of a larger buffer, like the entries read from a segment. */
 const slicedBytes = someBytes.map((bytes) => {
   const whole = new Uint8Array(bytes.length + 7);
   whole.set(bytes, 3);
@@ -44,7 +44,7 @@ const entryBodies = fc.array(
   { maxLength: 4 },
 );
 
-/** Entries of a message follow one another. */
+/** A message's entries have consecutive indexes. */
 const entriesAfter = (before: number, bodies: readonly Omit<Entry, "index">[]): readonly Entry[] =>
   bodies.map((body, at) => ({ ...body, index: logIndex(before + 1 + at) }));
 
@@ -101,7 +101,7 @@ const catchUpResponse = fc
         : result,
   }));
 
-/** One of each kind of message: a kind that is missing here does not compile. */
+/** An arbitrary for each message kind. A missing kind is a compile error. */
 const byKind: { readonly [K in Message["kind"]]: fc.Arbitrary<Message> } = {
   "vote-request": fc.record({
     ...envelope,
@@ -181,7 +181,7 @@ function overTheWire(messages: readonly Message[]): readonly Message[] {
   return decodeExchange(ExchangeRequest.decode(bytes).messages);
 }
 
-/** Buffers and byte arrays of the same content compare as equal. */
+/** Normalizes Buffers and byte arrays so that equal contents compare equal. */
 function comparable(value: unknown): unknown {
   if (value instanceof Uint8Array) return [...value];
   if (Array.isArray(value)) return value.map(comparable);
@@ -190,7 +190,7 @@ function comparable(value: unknown): unknown {
 }
 
 describe("a Raft message on the wire", () => {
-  test.each(Object.entries(byKind))("a %s arrives as it was sent", (_kind, arbitrary) => {
+  test.each(Object.entries(byKind))("a %s round-trips unchanged", (_kind, arbitrary) => {
     fc.assert(
       fc.property(arbitrary, (message) => {
         expect(comparable(overTheWire([message]))).toStrictEqual(comparable([message]));
@@ -198,7 +198,7 @@ describe("a Raft message on the wire", () => {
     );
   });
 
-  test("messages of one exchange arrive in their order", () => {
+  test("messages in one exchange keep their order", () => {
     fc.assert(
       fc.property(fc.array(fc.oneof(...Object.values(byKind)), { maxLength: 8 }), (messages) => {
         expect(comparable(overTheWire(messages))).toStrictEqual(comparable(messages));
@@ -206,13 +206,13 @@ describe("a Raft message on the wire", () => {
     );
   });
 
-  test("a message of a kind that this version does not know is malformed", () => {
+  test("a message of an unknown kind is malformed", () => {
     expect(() =>
       decodeMessage({ from: "n1", to: "n2", term: 1, admittedAt: 0, kind: undefined }),
     ).toThrow(MalformedRaftMessage);
   });
 
-  test("an entry of a kind that this version does not know is malformed", () => {
+  test("an entry of an unknown kind is malformed", () => {
     const value = {
       prevLogIndex: 0,
       prevLogTerm: 0,

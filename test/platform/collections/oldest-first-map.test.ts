@@ -2,8 +2,8 @@ import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { OldestFirstMap } from "../../../src/platform/collections/oldest-first-map.js";
 
-describe("a map from which the oldest are taken", () => {
-  it("is like a Map of which the first is deleted, whatever is done to it", () => {
+describe("OldestFirstMap", () => {
+  it("behaves like a Map whose first entry is removed, for any sequence of operations", () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant("set" as const), key: fc.nat(20) }),
       fc.record({ kind: fc.constant("renew" as const), key: fc.nat(20) }),

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { PassingMap } from "../../../src/platform/collections/passing-map.js";
 
-test("keeps what is there, in its order, however much has passed through", async () => {
+test("keeps its entries in insertion order under heavy churn", async () => {
   const map = new PassingMap<string, number>();
   const plain = new Map<string, number>();
   for (let turn = 0; turn < 20; turn += 1) {
@@ -16,7 +16,7 @@ test("keeps what is there, in its order, however much has passed through", async
   expect([map.size, map.has("1999"), map.get("1949")]).toEqual([50, true, undefined]);
 });
 
-test("may be emptied while it is gone through", () => {
+test("supports deletion during iteration", () => {
   const map = new PassingMap<number, number>();
   for (let at = 0; at < 1_000; at += 1) map.set(at, at);
 

@@ -1,4 +1,4 @@
-// JSON as the config file is read: values as JSON.parse gives them, faults with their place.
+// Tests the config file's JSON parser. Values match JSON.parse, and errors include their position.
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { JsonSyntaxError, parseJson } from "../../../src/platform/config/json-source.js";
@@ -13,8 +13,8 @@ function faultOf(text: string): string {
   return "no fault";
 }
 
-describe("reading JSON", () => {
-  test("gives for every valid text what JSON.parse gives", () => {
+describe("parseJson", () => {
+  test("returns the same value as JSON.parse for valid input", () => {
     fc.assert(
       fc.property(fc.jsonValue({ maxDepth: 4 }), fc.constantFrom(undefined, 2), (value, indent) => {
         const text = JSON.stringify(value, undefined, indent);
@@ -23,7 +23,7 @@ describe("reading JSON", () => {
     );
   });
 
-  test("never accepts a text that JSON.parse refuses", () => {
+  test("never accepts input that JSON.parse rejects", () => {
     const fragment = fc.constantFrom(
       "{",
       "}",
@@ -48,7 +48,7 @@ describe("reading JSON", () => {
     );
   });
 
-  test("remembers where each key stands", () => {
+  test("records the position of each key", () => {
     const { positions } = parseJson('{\n  "a": {\n    "b": [1,\n      2]\n  }\n}');
 
     expect(positions.get("a.b")).toEqual({ line: 3, column: 5 });
@@ -72,7 +72,7 @@ describe("reading JSON", () => {
     ["", "1:1 unexpected end of input"],
     ['{"a": "\\ud800"}', "1:7 the string contains an unpaired surrogate: send well-formed Unicode"],
     ["[".repeat(40), "1:34 nested deeper than 32"],
-  ])("says what is wrong with %j and where", (text, fault) => {
+  ])("reports the error in %j with its position", (text, fault) => {
     expect(faultOf(text)).toBe(fault);
   });
 });

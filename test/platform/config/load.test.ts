@@ -1,5 +1,4 @@
-// The configuration as a process gets it: file, environment, flags and defaults put together, and
-// every fault told by its place.
+// Tests merging the config file, environment, flags and defaults, and reporting each error with its source.
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -40,7 +39,7 @@ function faultsOf(options: LoadOptions = {}): string[] {
   return [];
 }
 
-describe("limits of queues", () => {
+describe("queue limits", () => {
   test("come from the file, or as JSON from the environment", () => {
     write({ queues: { mail: { concurrency: 3 } } });
 
@@ -56,14 +55,14 @@ describe("limits of queues", () => {
       /queues\.mail\.rate\.count = 0: .*from 1 to 1000000/,
     ],
     [{ "no name": {} }, /queues.*must be 1 to 63 letters/],
-  ])("that are wrong are refused by name: %j", (queues, expected) => {
+  ])("are rejected with the field name if invalid: %j", (queues, expected) => {
     write({ queues });
 
     expect(faultsOf()).toEqual([expect.stringMatching(expected)]);
   });
 });
 
-describe("variables that Kubernetes makes of a service", () => {
+describe("Kubernetes service variables", () => {
   const service = (name: string, port: string) => ({
     [`${name}_SERVICE_HOST`]: "10.0.0.11",
     [`${name}_SERVICE_PORT`]: port,
@@ -75,13 +74,13 @@ describe("variables that Kubernetes makes of a service", () => {
     [`${name}_PORT_${port}_TCP_ADDR`]: "10.0.0.11",
   });
 
-  test("set nothing and are no fault", () => {
+  test("are ignored without an error", () => {
     const env = { ...service("TASKMESH_GATEWAY", "80"), ...service("TASKMESH", "50051") };
 
     expect(load({ env }).config.gateway.port).toBe(5_000);
   });
 
-  test("leave a port that was set in the place of theirs, and other faults", () => {
+  test("do not hide an explicit port or other errors", () => {
     const env = { ...service("TASKMESH_GATEWAY", "80"), TASKMESH_GATEWAY_PORT: "6000" };
 
     expect(load({ env }).config.gateway.port).toBe(6_000);
@@ -90,8 +89,8 @@ describe("variables that Kubernetes makes of a service", () => {
   });
 });
 
-describe("how tasks are spread", () => {
-  test("is set in the file or by the environment", () => {
+describe("balancer settings", () => {
+  test("come from the file or the environment", () => {
     write({ balancer: { policy: "weighted", weights: ["n1=3"] } });
     const env = {
       TASKMESH_BALANCER_POLICY: "label-aware",
@@ -106,7 +105,7 @@ describe("how tasks are spread", () => {
     });
   });
 
-  test("is refused with its place where it means nothing", () => {
+  test("are rejected with the field name if invalid", () => {
     write({ balancer: { policy: "fastest", weights: ["n1=0"], affinity: ["gpu"] } });
 
     const faults = faultsOf().join("\n");
@@ -117,7 +116,7 @@ describe("how tasks are spread", () => {
   });
 });
 
-describe("where the configuration comes from", () => {
+describe("configuration sources", () => {
   test("without a file every value has its default", () => {
     const { config, file } = load();
 
@@ -126,7 +125,7 @@ describe("where the configuration comes from", () => {
     expect(config.nodes.dataDir).toBe(path.join(folder, ".taskmesh"));
   });
 
-  test("the file of the working folder goes before that of the package", () => {
+  test("the working directory's file takes precedence over the package's", () => {
     write({ mesh: "here" });
     write({ mesh: "package" }, "package/cluster.config.json");
     const packageRoot = path.join(folder, "package");
@@ -135,7 +134,7 @@ describe("where the configuration comes from", () => {
     expect(load({ packageRoot, cwd: tmpdir() }).config.mesh).toBe("package");
   });
 
-  test("a file that is named wins, by flag over by variable", () => {
+  test("an explicit file takes precedence, and the flag overrides the variable", () => {
     write({ mesh: "found" });
     write({ mesh: "flag" }, "flag.json");
     write({ mesh: "variable" }, "variable.json");
@@ -145,7 +144,7 @@ describe("where the configuration comes from", () => {
     expect(load({ env, file: "flag.json" }).config.mesh).toBe("flag");
   });
 
-  test("paths of the file are relative to it, those of the environment to the working folder", () => {
+  test("paths in the file are relative to the file, and paths in variables to the working directory", () => {
     const file = write(
       { nodes: { dataDir: "data" }, worker: { handlers: "./tasks.mjs" } },
       "deep/mesh.json",
@@ -159,7 +158,7 @@ describe("where the configuration comes from", () => {
     expect(fromEnvironment.nodes.dataDir).toBe(path.join(folder, "elsewhere"));
   });
 
-  test("the environment wins over the file, and a flag over both", () => {
+  test("the environment overrides the file, and a flag overrides both", () => {
     write({ nodes: { count: 5 } });
     const env = { TASKMESH_NODES: "7" };
     const flags = [{ variable: "--nodes", path: ["nodes", "count"], value: 9 }];
@@ -191,7 +190,7 @@ describe("the default data directory", () => {
     expect(loadFrom(INSTALLED)).toEqual({ directory: ".taskmesh", warnings: [] });
   });
 
-  test("stays in the package while the only mesh is there, with the command that moves it", () => {
+  test("stays in the package if the only mesh is there, with a warning that shows how to move it", () => {
     write("", `${INSTALLED}/.taskmesh/nodes/n1/log`);
 
     expect(loadFrom(INSTALLED)).toEqual({
@@ -204,7 +203,7 @@ describe("the default data directory", () => {
     });
   });
 
-  test("is the working directory's if both hold a mesh, and the other is named", () => {
+  test("is the working directory's if both hold a mesh, with a warning about the other", () => {
     write("", `${INSTALLED}/.taskmesh/nodes/n1/log`);
     write("", ".taskmesh/nodes/n1/log");
 
@@ -246,7 +245,7 @@ describe("environment variables", () => {
   });
 
   test.each(["TASKMESH_CHAOS_ENABLED", "TASKMESH_LOG_LEVEL", "TASKMESH_NODES"])(
-    "%s rejects another word as it was typed",
+    "%s rejects an invalid value and quotes it as typed",
     (variable) => {
       expect(faultsOf({ env: { [variable]: "Maybe" } })).toEqual([
         expect.stringContaining(`${variable} = "Maybe"`),
@@ -263,7 +262,7 @@ describe("environment variables", () => {
     expect(warnings).toEqual([expect.stringContaining("did you mean TASKMESH_GATEWAY_PORT?")]);
   });
 
-  test("values are read by the type of their leaf", () => {
+  test("values are parsed according to their setting's type", () => {
     const { config } = load({
       env: {
         REDIS_URL: "redis://example:6379",
@@ -285,7 +284,7 @@ describe("environment variables", () => {
     expect(config.log.level).toBe("debug");
   });
 
-  test("every leaf has a name of its own, and each is refused by that name", () => {
+  test("every setting has a unique variable, which its errors name", () => {
     const names = configLeaves.map((leaf) => variableOf(leaf.path));
     expect(new Set(names).size).toBe(names.length);
 
@@ -297,14 +296,14 @@ describe("environment variables", () => {
     }
   });
 
-  test("a short name wins over the long one, and an empty one counts as not set", () => {
+  test("a short name overrides the long one, and an empty value counts as unset", () => {
     const env = { TASKMESH_NODES: "4", TASKMESH_NODES_COUNT: "2", TASKMESH_GATEWAY_PORT: "" };
 
     expect(load({ env }).config.nodes.count).toBe(4);
     expect(load({ env }).config.gateway.port).toBe(5_000);
   });
 
-  test("an unknown name is refused, and the nearest known one suggested", () => {
+  test("an unknown name is rejected with a suggestion", () => {
     expect(faultsOf({ env: { TASKMESH_PORT: "1" } })).toEqual([
       "TASKMESH_PORT: unknown variable; did you mean TASKMESH_GATEWAY_PORT?",
     ]);
@@ -314,8 +313,8 @@ describe("environment variables", () => {
   });
 });
 
-describe("a Redis behind sentinels", () => {
-  test("is named in the file, each sentinel as a text or as an object", () => {
+describe("Redis Sentinel", () => {
+  test("is configured in the file, with each sentinel as a string or an object", () => {
     const sentinels = ["10.0.0.1:26379", { host: "::1", port: 26_380 }, "[::2]:26381"];
     write({ redis: { sentinels, name: "queue", password: "secret" } });
 
@@ -332,7 +331,7 @@ describe("a Redis behind sentinels", () => {
   });
 
   test.each(["redis://host:99999", "redis://user:se/cret@host:99x"])(
-    "a Redis URL that is none is told by its name, its password hidden: %s",
+    "an invalid Redis URL is reported with its variable and without its password: %s",
     (url) => {
       const [fault, ...more] = faultsOf({ env: { REDIS_URL: url } });
 
@@ -343,7 +342,7 @@ describe("a Redis behind sentinels", () => {
     },
   );
 
-  test("is named by the environment", () => {
+  test("is configured through the environment", () => {
     const env = {
       TASKMESH_REDIS_SENTINELS: "a:1, b:2",
       TASKMESH_REDIS_PASSWORD: "secret",
@@ -356,7 +355,7 @@ describe("a Redis behind sentinels", () => {
     expect(endpoint && placeOf(endpoint)).toBe("mymaster (sentinels a:1, b:2)");
   });
 
-  test("stands in place of a URL, not beside it, and each sentinel has a port", () => {
+  test("cannot be combined with a URL, and each sentinel needs a port", () => {
     write({ redis: { url: "redis://a:1", sentinels: ["a:2"] } });
     expect(faultsOf()[0]).toContain("cannot be combined with redis.url: set only one");
 
@@ -371,8 +370,8 @@ describe("a Redis behind sentinels", () => {
   });
 });
 
-describe("faults", () => {
-  test("each is one line with place, value, problem and remedy, all at once", () => {
+describe("errors", () => {
+  test("all are reported together, each on one line with its location, value, problem and fix", () => {
     write({ gateway: { port: 99_999, hots: "x" }, log: { level: "loud" }, nodes: { count: 1.5 } });
 
     expect(faultsOf({ env: { TASKMESH_WORKER_CONCURRENCY: "lots" } })).toEqual([
@@ -384,7 +383,7 @@ describe("faults", () => {
     ]);
   });
 
-  test("malformed JSON is told with line and column", () => {
+  test("malformed JSON is reported with its line and column", () => {
     const file = write('{\n  "mesh": "a",\n}');
 
     expect(faultsOf()).toEqual([
@@ -392,7 +391,7 @@ describe("faults", () => {
     ]);
   });
 
-  test("text that is no UTF-8 is refused in the file and in the environment", () => {
+  test("invalid UTF-8 is rejected in the file and in the environment", () => {
     const file = path.join(folder, "latin1.json");
     writeFileSync(file, Buffer.from('{"nodes":{"dataDir":"donn\u00e9es"}}', "latin1"));
     const garbled = Buffer.from("donn\u00e9es", "latin1").toString("utf8");
@@ -403,19 +402,19 @@ describe("faults", () => {
     ]);
   });
 
-  test("a named file that is missing is told by its path", () => {
+  test("a missing explicit file is reported with its path", () => {
     expect(faultsOf({ file: "none.json" })).toEqual([
       `${path.join(folder, "none.json")}: no such file; specify an existing file with --config`,
     ]);
   });
 
-  test("rules between two values are held", () => {
+  test("constraints between settings are enforced", () => {
     write({ raft: { heartbeatTicks: 6, electionTicks: 12 } });
 
     expect(faultsOf()[0]).toContain("raft.electionTicks = 12: must be at least 3 times");
   });
 
-  test("a password never reaches a message", () => {
+  test("a password never appears in a message", () => {
     const url = "http://user:secret@host:6379";
 
     expect(faultsOf({ env: { REDIS_URL: url } }).join()).not.toContain("secret");

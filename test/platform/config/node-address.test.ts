@@ -1,4 +1,4 @@
-// Where nodes listen and where they are reached, by the configuration.
+// Tests the configuration of a node's listen and advertised addresses.
 import { describe, expect, it } from "vitest";
 import {
   advertisedPort,
@@ -10,12 +10,12 @@ import { loadConfig } from "../../../src/platform/config/load.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { advertisedAddress } from "../../../src/node/assembly/node-parts.js";
 
-/** Where something listens beyond this machine, which takes TLS or these words. */
+/** Listening on a non-loopback address requires TLS or this opt-out. */
 const tls = { insecure: true };
 const parse = (nodes: object) => configSchema.safeParse({ nodes, tls });
 
-describe("the address of a node", () => {
-  it("is where it listens, unless it is told another", () => {
+describe("a node's advertised address", () => {
+  it("defaults to its listen address", () => {
     expect(advertisedAddress(configSchema.parse({}), 50_051)).toBe("127.0.0.1:50051");
     const nodes = { host: "::", advertise: { host: "n1.example", port: 30_000 } };
     expect(advertisedAddress(configSchema.parse({ nodes, tls }), 50_051)).toBe("n1.example:30000");
@@ -26,7 +26,7 @@ describe("the address of a node", () => {
   });
 
   it.each(["0.0.0.0", "::", "0:0:0:0:0:0:0:0"])(
-    "is never every address of the machine: %s",
+    "is never a wildcard address: %s",
     (host) => {
       const [issue] = parse({ host }).error?.issues ?? [];
       expect(issue?.path).toEqual(["nodes", "host"]);
@@ -37,18 +37,18 @@ describe("the address of a node", () => {
     },
   );
 
-  it.each(["[::1]", "host:80", "a b", ""])("has a host without port and brackets: %s", (host) => {
+  it.each(["[::1]", "host:80", "a b", ""])("rejects an invalid host: %s", (host) => {
     expect(parse({ host }).success).toBe(false);
     expect(configSchema.safeParse({ gateway: { host } }).success).toBe(false);
   });
 
-  it("counts the advertised port up as `up` counts up its own", () => {
+  it("increments its port for each node that `up` starts", () => {
     const config = configSchema.parse({ nodes: { advertise: { port: 30_000 }, grpcPort: 100 } });
     const ports = nodePlaces(config).map((place) => advertisedPort(config, place));
     expect(ports).toEqual([30_000, 30_001, 30_002]);
   });
 
-  it("comes from the environment, as the name does", () => {
+  it("can be set in the environment, like the node id", () => {
     const env = {
       TASKMESH_NODES_HOST: "0.0.0.0",
       TASKMESH_NODES_ADVERTISE_HOST: "n7.example",
@@ -62,15 +62,15 @@ describe("the address of a node", () => {
   });
 
   it.each(["../n1", "", ".n1", "n 1", "x".repeat(64)])(
-    "belongs to a node with a name: %s",
+    "requires a valid node id: %s",
     (id) => {
       expect(parse({ id }).success).toBe(false);
     },
   );
 });
 
-describe("this machine", () => {
-  it("is reached at its loopback address where something listens on every address", () => {
+describe("the local address", () => {
+  it("is loopback if a process listens on a wildcard address", () => {
     const config = (host: string) =>
       configSchema.parse({ nodes: { host, advertise: { host: "n1" } }, gateway: { host }, tls });
     expect(nodeAddress(config("0.0.0.0"), 1)).toBe("127.0.0.1:1");

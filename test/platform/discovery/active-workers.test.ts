@@ -1,4 +1,4 @@
-// `SMEMBERS workers:active`, as people ask it of Redis.
+// Tests the `workers:active` set, which users read with `SMEMBERS`.
 import { test } from "vitest";
 import { recordOf, registriesOnRedis } from "./mesh-of-registries.js";
 import { until } from "./until.js";
@@ -15,7 +15,7 @@ async function nodeOf(mesh: string, id: string) {
   return { registry, writer };
 }
 
-test("the living nodes of the default mesh are a set that is gone with the last of them", async () => {
+test("the set lists the default mesh's live nodes, and disappears with the last one", async () => {
   await nodeOf("another", "n0");
   const nodes = [await nodeOf("taskmesh", "n1"), await nodeOf("taskmesh", "n2")];
   await until(async () => (await active()) === "n1,n2");

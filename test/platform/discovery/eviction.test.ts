@@ -14,7 +14,7 @@ beforeEach(async () => {
   await on.redis.set("maxmemory", "1kb");
 });
 
-/** What a process that starts now finds. */
+/** Returns the node ids that a newly started process would find. */
 async function found(): Promise<string[]> {
   const registry = await on.bench.registry();
   registry.close();
@@ -72,7 +72,7 @@ test("workers:active stays, and expires after the last node has stopped", async 
   await expect.poll(active).toEqual([]);
 });
 
-test("when Redis has room, a record is where older releases read it, with a TTL", async () => {
+test("when Redis has free memory, a record has a TTL and the key that older releases read", async () => {
   await on.redis.set("maxmemory", 0);
   const { writer } = await on.bench.node("n1");
 

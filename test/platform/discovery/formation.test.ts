@@ -1,4 +1,4 @@
-// One mesh comes out of any number of nodes that start at once, and never a second one.
+// Tests that any number of concurrently starting nodes form exactly one mesh.
 import { describe, expect, it } from "vitest";
 import { MeshMismatch } from "../../../src/platform/discovery/errors.js";
 import type { FormationOutcome } from "../../../src/platform/discovery/formation.js";
@@ -18,7 +18,7 @@ async function form(id: string, expected: number, settleMs = 0): Promise<Formati
 }
 
 describe("formation", () => {
-  it("makes exactly one mesh of seven nodes that start at once", async () => {
+  it("forms exactly one mesh from seven concurrently starting nodes", async () => {
     const nodes = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
 
     const outcomes = await Promise.all(nodes.map((id) => form(id, 3)));
@@ -31,7 +31,7 @@ describe("formation", () => {
     expect(nodes.filter((_id, at) => outcomes[at]?.kind === "founder")).toEqual(members);
   });
 
-  it("waits until as many nodes are there as the mesh needs", async () => {
+  it("waits for the expected number of nodes", async () => {
     const first = form("n2", 2);
     const early = await Promise.race([first, until(async () => (await count()) === 1)]);
     expect(early).toBeUndefined();
@@ -42,14 +42,14 @@ describe("formation", () => {
     expect(second.members.map(({ id }) => id)).toEqual(["n1", "n2"]);
   });
 
-  it("does not wait for a time that Redis wrote down before its clock was set back", async () => {
+  it("does not wait for a timestamp written before Redis's clock was set back", async () => {
     const toCome = String(Date.now() + 86_400_000);
     await on.redis.ask((client) => client.set(keys.since, toCome));
 
     expect((await form("n1", 1, 20)).kind).toBe("founder");
   });
 
-  it("takes a node that comes later as a joiner", async () => {
+  it("treats a later node as a joiner", async () => {
     const founder = await form("n1", 1);
 
     const joiner = await form("n2", 1);
@@ -62,7 +62,7 @@ describe("formation", () => {
     });
   });
 
-  it("lets no mesh form in a wiped registry while a node of the old one lives", async () => {
+  it("forms no new mesh in a wiped registry while a node of the old one is alive", async () => {
     await on.bench.node("n1", living);
     await on.redis.flush();
 
@@ -71,7 +71,7 @@ describe("formation", () => {
     expect(outcome).toEqual({ kind: "joiner", ...living, stateLost: false });
   });
 
-  it("makes no founder of a node that founded before and lost its Raft state", async () => {
+  it("does not let a node that lost its Raft state bootstrap again", async () => {
     const founder = await form("n1", 1);
     const { writer } = await on.bench.node("n1");
     await writer.adopt(founder);
@@ -81,13 +81,13 @@ describe("formation", () => {
     expect(again).toMatchObject({ kind: "joiner", meshId: founder.meshId, stateLost: true });
   });
 
-  it("makes no founder by a record that was rewritten", async () => {
+  it("does not let a node bootstrap from a rewritten record", async () => {
     await on.bench.node("n2", living);
 
     expect(await form("n1", 1)).toMatchObject({ kind: "joiner", meshId: "mesh-a" });
   });
 
-  it("forms once Redis is there where it was down at the start", async () => {
+  it("forms a mesh once Redis is available if it was down at startup", async () => {
     await on.redis.kill();
     const outcome = form("n1", 1);
 
@@ -96,7 +96,7 @@ describe("formation", () => {
     expect((await outcome).kind).toBe("founder");
   });
 
-  it("ends with the reason of the signal that is aborted", async () => {
+  it("rejects with the signal's reason when aborted", async () => {
     const { registry } = await on.bench.node("n1");
     const stop = new AbortController();
     const outcome = registry.form({ nodeId: "n1", expect: 2, voters: 3, settleMs: 0 }, stop.signal);
@@ -108,7 +108,7 @@ describe("formation", () => {
 });
 
 describe("a node with Raft state", () => {
-  it("writes its mesh's record where it is missing, and forms none", async () => {
+  it("rewrites its mesh's missing record instead of forming a new mesh", async () => {
     await on.bench.node("n1", living);
 
     const formation = await on.redis.ask((client) => client.get(keys.formation));
@@ -116,7 +116,7 @@ describe("a node with Raft state", () => {
     expect(JSON.parse(formation ?? "null")).toEqual({ ...living, rewritten: true });
   });
 
-  it("is refused where another mesh lives under the name, and leaves its record alone", async () => {
+  it("is rejected if another mesh has the same name, and leaves that mesh's record unchanged", async () => {
     await on.bench.node("n1", living);
 
     const stranger = on.bench.node("n2", { ...living, meshId: "mesh-b" });

@@ -1,4 +1,4 @@
-// Registries as a mesh's processes hold them, on quick timings, closed together at a test's end.
+// Creates registries with short timings for tests, and closes them all when a test ends.
 import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, beforeEach } from "vitest";
 import type { NodeRecord } from "../../../src/platform/discovery/records.js";
@@ -62,14 +62,14 @@ export class RegistryBench {
   }
 }
 
-/** Set before the first test of a file. */
+/** Initialized before the file's first test. */
 export interface RegistriesOnRedis {
   readonly redis: RedisServer;
-  /** Of the test that runs. */
+  /** Belongs to the current test. */
   readonly bench: RegistryBench;
 }
 
-/** A Redis for all tests of a file, empty for each of them, and the registries that each opens. */
+/** Starts one Redis for the test file, flushes it before each test and closes each test's registries. */
 export function registriesOnRedis(): RegistriesOnRedis {
   const on: { redis?: RedisServer; bench?: RegistryBench } = {};
   beforeAll(async () => {

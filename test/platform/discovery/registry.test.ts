@@ -1,4 +1,4 @@
-// The registry against a real Redis: records come, change and go, and outlive Redis's troubles.
+// Tests the registry against a real Redis, including record changes and Redis faults.
 import { describe, expect, it } from "vitest";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
 import { decodeNodeRecord, encodeNodeRecord } from "../../../src/platform/discovery/records.js";
@@ -19,13 +19,13 @@ describe("a node's record", () => {
   });
 
   it.each(["", "{", "[]", '{"id":"n1"}', '{"id":"n1","address":"nowhere"}'])(
-    "is refused where it is garbage: %s",
+    "is rejected if malformed: %s",
     (text) => {
       expect(decodeNodeRecord(text)).toBeUndefined();
     },
   );
 
-  it("expires, and its id leaves the index, when its node is gone without a word", async () => {
+  it("expires and leaves the index when its node crashes", async () => {
     const { registry } = await on.bench.node("n1");
     await on.redis.ask(async (client) => {
       const record = encodeNodeRecord({ ...recordOf("n2"), meshId: undefined });
@@ -43,8 +43,8 @@ describe("a node's record", () => {
   });
 });
 
-describe("two processes under one id", () => {
-  it("hear of one another, and a process that only changed its record hears of nobody", async () => {
+describe("two processes with the same id", () => {
+  it("detect each other, and a process's own updates do not count as a rival", async () => {
     const { writer: first } = await on.bench.node("n1");
     const heard: number[] = [];
     first.onRival(({ startedAtMs }) => heard.push(startedAtMs));
@@ -63,7 +63,7 @@ describe("two processes under one id", () => {
 });
 
 describe("the watch", () => {
-  it("tells of nodes that register, change and leave, without waiting for the slow refresh", async () => {
+  it("reports nodes that register, change and leave, without waiting for the periodic refresh", async () => {
     const registry = await on.bench.registry({ refreshMs: 60_000, missingGraceMs: 60_000 });
     const changes: RegistryChange[] = [];
     registry.watch.onChange((change) => changes.push(change));
@@ -78,7 +78,7 @@ describe("the watch", () => {
     expect(registry.watch.records()).toEqual([]);
   });
 
-  it("skips a record that is garbage and keeps the others", async () => {
+  it("skips a malformed record and keeps the others", async () => {
     const { registry } = await on.bench.node("n1");
     await on.redis.ask(async (client) => {
       await client.set(keys.node("n9"), "{garbage");
@@ -90,7 +90,7 @@ describe("the watch", () => {
     expect(ids(registry.watch.records())).toEqual(["n1"]);
   });
 
-  it("keeps what it knew while Redis is down, and says that it is", async () => {
+  it("keeps its records while Redis is down, and reports the outage", async () => {
     const { registry } = await on.bench.node("n1");
     await on.bench.node("n2");
     await until(() => registry.watch.records().length === 2);
@@ -103,7 +103,7 @@ describe("the watch", () => {
     await on.redis.restart();
   });
 
-  it("says that Redis is not reachable where it stands still", async () => {
+  it("reports a stalled Redis as unreachable", async () => {
     const registry = await on.bench.registry({
       redis: { endpoint: { url: on.redis.url }, commandTimeoutMs: 100 },
     });
@@ -128,11 +128,11 @@ describe("the watch", () => {
   });
 });
 
-describe("a node that another one has taken the name of", () => {
+describe("a node that a newer incarnation has replaced", () => {
   const members = [{ id: "n1", address: "127.0.0.1:50001" }];
   const joined = (incarnation: number) => ({ meshId: "m", members, incarnation });
 
-  it("is kept out of the registry, and told where the other one is", async () => {
+  it("cannot register, and the error includes the replacement's address", async () => {
     const { writer: before } = await on.bench.node("n2", joined(0));
     await on.bench.node("n2", joined(7));
 
@@ -144,16 +144,16 @@ describe("a node that another one has taken the name of", () => {
   });
 });
 
-describe("a mesh that was refounded after a disaster", () => {
+describe("a recovered mesh", () => {
   const lost = { meshId: "lost", members: [{ id: "n1", address: "127.0.0.1:50001" }] };
   const refounded = { ...lost, meshId: "refounded", supersedes: ["lost"] };
 
-  it("takes the place of the one before it, whose nodes are registered no more", async () => {
+  it("supersedes the old mesh, whose nodes can no longer register", async () => {
     const { writer: before } = await on.bench.node("n2", lost);
     const told = new Promise<Error>((resolve) => before.onSuperseded(resolve));
     await on.bench.node("n1", refounded);
 
-    // Also where it lives: it may have stood still while it was given up.
+    // A running node is notified too, because it may have been stalled during the recovery.
     expect((await told).message).toContain(
       'node n2 belongs to mesh lost, which "taskmesh recover" replaced',
     );
@@ -165,7 +165,7 @@ describe("a mesh that was refounded after a disaster", () => {
     expect(stateful).toEqual(["n1"]);
   });
 
-  it("takes the place of no other", async () => {
+  it("does not supersede an unrelated mesh", async () => {
     await on.bench.node("n2", { ...lost, meshId: "a third one" });
 
     await expect(on.bench.node("n1", refounded)).rejects.toThrow(
@@ -174,11 +174,11 @@ describe("a mesh that was refounded after a disaster", () => {
   });
 });
 
-describe("after Redis lost everything", () => {
+describe("after Redis loses its data", () => {
   const mesh = { meshId: "mesh-a", members: [{ id: "n1", address: "127.0.0.1:50001" }] };
 
   it.each(["restarted empty", "wiped"])(
-    "(%s) the records and the formation come back",
+    "(%s) the records and the formation are restored",
     async (how) => {
       const { registry } = await on.bench.node("n1", mesh);
       await on.bench.node("n2", mesh);

@@ -1,4 +1,5 @@
-// One start at a time under a node's name: who comes second waits, for as long as the first may be about to end.
+// Tests the lock that lets one process at a time start under a node id. A second process waits as long as the
+// first might be about to exit.
 import { describe, expect, it } from "vitest";
 import { NameTaken } from "../../../src/platform/discovery/errors.js";
 import { waitFor } from "../../support/wait-for.js";
@@ -12,8 +13,8 @@ async function start(starter: string, needsRedis = true): Promise<() => Promise<
   return registry.startTurn({ nodeId: "n1", starter, needsRedis }, never);
 }
 
-describe("the turn to start under a name", () => {
-  it("comes to the second process once the first has given it back", async () => {
+describe("the start lock for a node id", () => {
+  it("passes to the second process once the first releases it", async () => {
     const end = await start("a");
     let isFirstDone = false;
     const second = start("b").then(() => isFirstDone);
@@ -27,7 +28,7 @@ describe("the turn to start under a name", () => {
     expect(await second).toBe(true);
   });
 
-  it("is refused, with who has it, where the first one goes on starting", async () => {
+  it("is denied with the holder's identity if the first process keeps it", async () => {
     const end = await start("a, 127.0.0.1:1");
 
     const second = start("b");
@@ -39,7 +40,7 @@ describe("the turn to start under a name", () => {
     await end();
   });
 
-  it("is taken at once by the process that is started again, and soon by another after a crash", async () => {
+  it("is acquired immediately by a restarted process, and by another soon after a crash", async () => {
     const left = ["SET", "{tm:test}:registry:turn:n1", "a", "PX", 400] as const;
     await on.redis.ask((client) => client.call(...left));
     await (
@@ -52,7 +53,7 @@ describe("the turn to start under a name", () => {
     )();
   });
 
-  it("is not waited for by a node with a log while Redis is away", async () => {
+  it("is skipped by a node with a log while Redis is unavailable", async () => {
     await on.redis.kill();
     try {
       await (

@@ -1,10 +1,10 @@
-// Waits for a condition instead of a time.
+// Waits for a condition instead of a fixed time.
 import { setTimeout as pause } from "node:timers/promises";
 
 const STEP_MS = 10;
 const GIVE_UP_MS = 20_000;
 
-/** Resolves once the condition holds; fails the test where it does not in time. */
+/** Resolves once the condition holds, or throws after a timeout. */
 export async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
   const end = performance.now() + GIVE_UP_MS;
   while (!(await condition())) {

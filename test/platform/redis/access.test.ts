@@ -1,5 +1,5 @@
-// What the user of a connection must be allowed, and that the database is the one that was asked for: said
-// before anything is written, and each time that the connection is made anew.
+// Tests the checks of the Redis user's permissions and the selected database. They run before any write and on
+// every reconnect.
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { type AddressInfo, connect as dial, createServer } from "node:net";
@@ -56,8 +56,8 @@ const away = (reason: string) => ({
   error: expect.stringContaining(reason) as unknown as string,
 });
 
-describe("the commands that are tried", () => {
-  it("are all that the scripts call", () => {
+describe("the commands in the access check", () => {
+  it("cover every command that the scripts call", () => {
     const files = SCRIPT_FOLDERS.flatMap((folder) =>
       readdirSync(folder, { recursive: true, encoding: "utf8" })
         .filter((file) => file.endsWith(".lua"))
@@ -75,13 +75,13 @@ describe("the commands that are tried", () => {
     expect([...called].filter((command) => !tried.has(command))).toEqual([]);
   });
 
-  it("leave nothing behind", async () => {
+  it("leave no keys behind", async () => {
     expect(await inspect(await userWith())).toMatchObject({ kind: "usable" });
     expect(await server.ask((redis) => redis.keys("*"))).toEqual([]);
   });
 });
 
-describe("a user that may not do all", () => {
+describe("a user with restricted permissions", () => {
   it.each([
     ["-@stream", /may not call XADD, XRANGE, XREVRANGE, XREAD, XTRIM/],
     ["-zadd", /may not call ZADD/],
@@ -92,7 +92,7 @@ describe("a user that may not do all", () => {
     ["-subscribe", /'subscribe'/],
     ["resetchannels", /PUBLISH/],
     ["-info", /'info'/],
-  ])("is told at once what it lacks: %s", async (rule, reason) => {
+  ])("is reported with the missing permission: %s", async (rule, reason) => {
     const finding = await inspect(await userWith(rule));
     expect(finding).toMatchObject({
       kind: "unusable",
@@ -101,19 +101,19 @@ describe("a user that may not do all", () => {
     expect("reason" in finding && finding.reason).toMatch(reason);
   });
 
-  it.each(["%R~*", "~other:*"])("may lack keys: %s", async (keys) => {
+  it.each(["%R~*", "~other:*"])("is unusable without access to the mesh's keys: %s", async (keys) => {
     const url = await userWith("resetkeys", keys);
     expect(await inspect(url)).toMatchObject({ kind: "unusable" });
   });
 
-  it("is not one whose server is full, or a replica that nobody may write to", async () => {
+  it("is not confused with a full server", async () => {
     const url = await userWith();
     await server.set("maxmemory", 1);
     expect(await inspect(url)).toMatchObject({ kind: "usable" });
     await server.set("maxmemory", 0);
   });
 
-  it("that lost a right is told when it connects again, and goes on when it has it back", async () => {
+  it("is detected on reconnect, and recovers when the permission is restored", async () => {
     const url = await userWith();
     const redis = nodeRedis(url);
     await expect.poll(() => redis.state).toMatchObject({ connected: true });
@@ -166,7 +166,7 @@ describe("a server that rejects undeclared script keys", () => {
 });
 
 describe("a database", () => {
-  it("that there is is the one that is used", async () => {
+  it("that exists is selected", async () => {
     const connection = connect(`${server.url}/3`);
     await expect.poll(() => connection.state).toMatchObject({ connected: true });
     await connection.client.set("here", "yes");
@@ -179,7 +179,7 @@ describe("a database", () => {
     });
   });
 
-  it("that there is not is never taken for database 0", async () => {
+  it("that does not exist never falls back to database 0", async () => {
     const connection = connect(`${server.url}/99`);
     const writes = setInterval(() => {
       connection.client.set("astray", "yes").catch(() => undefined);
@@ -194,7 +194,7 @@ describe("a database", () => {
     expect(await server.ask((client) => client.exists("astray"))).toBe(0);
   });
 
-  it("that the user may not select is never taken for database 0, also when it connects again", async () => {
+  it("that the user may not select never falls back to database 0, even on reconnect", async () => {
     const allowed = await userWith();
     const connection = connect(`${allowed}/2`);
     await expect.poll(() => connection.state).toMatchObject({ connected: true });
@@ -208,7 +208,7 @@ describe("a database", () => {
   });
 
   it.each(["/abc", "/70000", "/1/2", "/-1", "?db=abc"])(
-    "is a number, which the configuration is held to: %s",
+    "must be a valid number in the configuration: %s",
     (path) => {
       const parsed = configSchema.safeParse({ redis: { url: `redis://host${path}` } });
       expect(parsed.error?.issues[0]?.message).toBe(
@@ -217,13 +217,13 @@ describe("a database", () => {
     },
   );
 
-  it.each(["", "/", "/0", "/15", "?family=6"])("may be left out: %s", (path) => {
+  it.each(["", "/", "/0", "/15", "?family=6"])("may be omitted: %s", (path) => {
     expect(configSchema.safeParse({ redis: { url: `redis://host${path}` } }).success).toBe(true);
   });
 });
 
-describe("keys under which another mesh has its queue", () => {
-  it("are left alone, and the reason is told", async () => {
+describe("keys that hold another mesh's queue", () => {
+  it("are left untouched, and the reason is reported", async () => {
     await server.ask((client) => client.set(`${PREFIX}applied`, "7 1 7 other-mesh"));
     const redis = nodeRedis(server.url);
     redis.belongsTo({ meshId: "this-mesh", supersedes: [] });

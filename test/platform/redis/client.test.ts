@@ -1,4 +1,4 @@
-// What a client presents to a server: credentials and the TLS server name.
+// Tests the credentials and TLS server name that a client presents.
 import { once } from "node:events";
 import { readFileSync, rmSync } from "node:fs";
 import type { AddressInfo } from "node:net";
@@ -63,7 +63,7 @@ describe.each([
   });
   afterAll(() => rmSync(certificates.folder, { recursive: true }));
 
-  /** A TLS server that records the SNI of each client that goes on to send a command. */
+  /** Starts a TLS server that records the SNI of each client that sends a command. */
   async function listen(): Promise<{ port: number; names: unknown[] }> {
     const names: unknown[] = [];
     const identity = { cert: readFileSync(files.certificate), key: readFileSync(files.key) };

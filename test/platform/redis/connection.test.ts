@@ -1,5 +1,5 @@
-// A connection says why it is not there, and leaves a server that hangs, that only listens, or that is
-// no primary any more.
+// Tests that a connection reports why it is down, and disconnects from a server that hangs, is read-only or is
+// no longer the primary.
 import { copyFileSync } from "node:fs";
 import { afterEach, describe, expect, it } from "vitest";
 import {
@@ -38,7 +38,7 @@ function connect(
   return connection;
 }
 
-/** Certificates of one CA for a server and its clients. */
+/** Issues server and client certificates from one CA. */
 async function certify() {
   const certificates = await TestCertificates.create("test");
   cleanups.push(() => certificates.remove());
@@ -63,7 +63,7 @@ const away = (reason: string) => ({
 const well = { connected: true, error: undefined };
 
 describe("a connection", () => {
-  it("says that its password is wrong, and is there when it is right", async () => {
+  it("reports a wrong password, and connects once it is correct", async () => {
     const server = await serve({ password: "secret" });
     const connection = connect({ url: server.url, password: "secret" });
     await comesToBe(connection, well);
@@ -75,13 +75,13 @@ describe("a connection", () => {
     await comesToBe(connection, well);
   });
 
-  it("says that a password is missing", async () => {
+  it("reports a missing password", async () => {
     const server = await serve({ password: "secret" });
 
     await comesToBe(connect({ url: server.url }), away("NOAUTH"));
   });
 
-  it("says that Redis loads its data, and is there when that is done", async () => {
+  it("reports that Redis is loading, and connects when it finishes", async () => {
     const server = await serve({ appendOnly: true });
     await server.ask(async (client) => {
       const pipeline = client.pipeline();
@@ -98,7 +98,7 @@ describe("a connection", () => {
     await comesToBe(connection, well);
   });
 
-  it("that only listens leaves a server that hangs", async () => {
+  it("in subscriber mode disconnects from a hung server", async () => {
     const server = await serve();
     const connection = connect({ url: server.url }, { probeEveryMs: 300 });
     await comesToBe(connection, well);
@@ -111,7 +111,7 @@ describe("a connection", () => {
     await comesToBe(connection, well);
   });
 
-  it("that only listens stays while the server is well", async () => {
+  it("in subscriber mode stays connected to a healthy server", async () => {
     const server = await serve();
     const connection = connect({ url: server.url }, { probeEveryMs: 300 });
     await comesToBe(connection, well);
@@ -129,7 +129,7 @@ describe("a connection", () => {
     expect(changes).toEqual([]);
   });
 
-  it("says that it was given a replica, where it is to write", async () => {
+  it("reports a write to a read-only replica", async () => {
     const server = await serve({ args: ["--replicaof", "127.0.0.1", "1"] });
     const connection = connect({ url: server.url });
     await comesToBe(connection, well);
@@ -143,14 +143,14 @@ describe("a connection", () => {
 });
 
 describe("a connection over TLS", () => {
-  it("shows its certificate, and trusts the CA that it is told of", async () => {
+  it("presents its certificate and trusts the configured CA", async () => {
     const { server: tls, client } = await certify();
     const { url } = await serve({ tls });
 
     await comesToBe(connect(endpointTo({ url, ...client })), well);
   });
 
-  it("says what is wrong with the certificates, and is there once the files are right", async () => {
+  it("reports certificate errors, and connects once the files are fixed", async () => {
     const { server: tls, client } = await certify();
     const { url } = await serve({ tls });
     const files = (await certify()).client;
@@ -165,11 +165,11 @@ describe("a connection over TLS", () => {
   });
 });
 
-describe("a connection by sentinels", { timeout: 60_000 }, () => {
+describe("a connection through Sentinel", { timeout: 60_000 }, () => {
   it.each([
     ["hangs", "password"],
     ["is killed", "TLS"],
-  ])("goes to the new primary when the old one %s, with %s", async (what, secured) => {
+  ])("fails over to the new primary when the old one %s, with %s", async (what, secured) => {
     const group = await RedisGroup.start(
       secured === "TLS" ? { tls: (await certify()).server } : { password: "secret" },
     );
@@ -198,7 +198,7 @@ describe("a connection by sentinels", { timeout: 60_000 }, () => {
     await comesToBe(listener, well);
   });
 
-  it("says what the sentinels say", async () => {
+  it("reports the sentinels' error", async () => {
     const group = await RedisGroup.start();
     cleanups.push(() => group.stop());
     const endpoint = endpointTo({ ...group.settings, name: "unknown" });

@@ -1,4 +1,4 @@
-// What is said of a Redis before it is relied on.
+// Tests the checks and warnings for a Redis server at startup.
 import { createServer } from "node:net";
 import { afterEach, expect, it } from "vitest";
 import { requireRedis } from "../../../src/cli/launcher/redis/redis-ping.js";
@@ -21,7 +21,7 @@ afterEach(async () => {
 });
 
 const bulk = (text: string): string => `$${text.length}\r\n${text}\r\n`;
-/** To all but INFO. */
+/** Replies to every command except INFO. */
 const RESPONSES: ReadonlyMap<string, string> = new Map([
   ["CLIENT", "+OK\r\n"],
   ["EVAL", "*0\r\n"],
@@ -29,7 +29,7 @@ const RESPONSES: ReadonlyMap<string, string> = new Map([
   ["SUBSCRIBE", "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n"],
 ]);
 
-/** Port of something that answers as a Redis of that version would be asked who it is. */
+/** Starts a fake Redis that reports `version`, and returns its port. */
 async function redisThatIs(version: string): Promise<number> {
   const info = `# Server\r\nredis_version:${version}\r\nrole:master\r\nloading:0\r\n`;
   const old = createServer((socket) => {
@@ -48,7 +48,7 @@ async function redisThatIs(version: string): Promise<number> {
 }
 
 it.each(["5.0.6", "6.0.16"])(
-  "one that is too old is refused with what is needed: %s",
+  "an old Redis is rejected with the required version: %s",
   async (version) => {
     const port = await redisThatIs(version);
 
@@ -60,7 +60,7 @@ it.each(["5.0.6", "6.0.16"])(
   },
 );
 
-it.each(["6.2.0", "7.2.4", "10.0.1"])("a newer one is taken: %s", async (version) => {
+it.each(["6.2.0", "7.2.4", "10.0.1"])("a supported version is accepted: %s", async (version) => {
   const port = await redisThatIs(version);
 
   await requireRedis({ url: `redis://127.0.0.1:${port}` }, TIMEOUT_MS, KEYS, () => undefined);
@@ -72,7 +72,7 @@ it.each([
   ["allkeys-random", [expect.stringContaining("it evicts tasks")]],
   ["volatile-lru", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
   ["volatile-ttl", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
-])("up warns of a Redis that evicts keys: maxmemory-policy %s", async (policy, warnings) => {
+])("up warns if Redis evicts keys: maxmemory-policy %s", async (policy, warnings) => {
   const started = await RedisServer.start({ args: ["--maxmemory-policy", policy] });
   server = started;
   const said: string[] = [];
@@ -82,7 +82,7 @@ it.each([
   expect(said).toEqual(warnings);
 });
 
-it("a node warns of it, also where the policy was changed while Redis was away", async () => {
+it("a node warns about an eviction policy that changed while Redis was down", async () => {
   const started = await RedisServer.start();
   server = started;
   const redis = new NodeRedis({

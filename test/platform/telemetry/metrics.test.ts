@@ -1,4 +1,4 @@
-// Metrics as they are written for Prometheus, and the small server that hands them out.
+// Tests the Prometheus exposition format and the metrics server.
 import { afterEach, describe, expect, test } from "vitest";
 import { doubling, Metrics } from "../../../src/platform/telemetry/metrics.js";
 import {
@@ -8,7 +8,7 @@ import {
 import { parseMetrics } from "../../support/prometheus-text.js";
 
 describe("metrics", () => {
-  test("a value that is not known has no series", async () => {
+  test("an unknown value has no series", async () => {
     const metrics = new Metrics();
     let value: number | undefined = 3;
     metrics.gauge({ name: "depth", help: "How deep." }, () => value);
@@ -21,7 +21,7 @@ describe("metrics", () => {
     expect(unknown).toEqual({ type: "gauge", help: "How deep.", series: [] });
   });
 
-  test("series that are gone are told no more", async () => {
+  test("removed series are no longer exported", async () => {
     const metrics = new Metrics();
     let queues = ["mail", 'odd"\\'];
     const description = { name: "tasks_total", help: "All.", labels: ["queue"] } as const;
@@ -35,7 +35,7 @@ describe("metrics", () => {
     expect(after?.series).toMatchObject([{ labels: { queue: "mail" }, value: 1 }]);
   });
 
-  test("a histogram that is counted elsewhere reads like any other", async () => {
+  test("an externally counted histogram is exported like any other", async () => {
     const metrics = new Metrics();
     const buckets = doubling(0.25, 3);
     const own = metrics.histogram({ name: "own", help: "Own.", labels: ["queue"] }, buckets);
@@ -54,12 +54,12 @@ describe("metrics", () => {
     expect(text).toContain('own_bucket{le="0.5",queue="mail"} 2');
   });
 
-  test("bounds that double have no tail of digits", () => {
+  test("doubling bucket bounds have no floating-point noise", () => {
     expect(doubling(0.0001, 16).slice(-3)).toEqual([0.8192, 1.6384, 3.2768]);
   });
 });
 
-describe("the server of metrics", () => {
+describe("the metrics server", () => {
   let server: MetricsServer | undefined;
   afterEach(() => server?.close());
 
@@ -68,7 +68,7 @@ describe("the server of metrics", () => {
     return `http://127.0.0.1:${server.port}`;
   }
 
-  test("has them at /metrics, and says so elsewhere", async () => {
+  test("serves GET /metrics and rejects other requests", async () => {
     const url = await start(() => Promise.resolve("a 1\n"));
 
     const answer = await fetch(`${url}/metrics?name=a`);
@@ -79,7 +79,7 @@ describe("the server of metrics", () => {
     expect(others.map(({ status }) => status)).toEqual([404, 405]);
   });
 
-  test("answers 500 where they cannot be read, and goes on", async () => {
+  test("returns 500 if collection fails, and keeps serving", async () => {
     const errors: unknown[] = [];
     let isBroken = true;
     const url = await start(

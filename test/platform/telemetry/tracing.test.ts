@@ -1,4 +1,4 @@
-// When a process traces, and what a traceparent says.
+// Tests when tracing is enabled and how a traceparent is parsed.
 import { describe, expect, test } from "vitest";
 import { isTracingOn } from "../../../src/platform/tracing/open-tracing.js";
 import {
@@ -20,12 +20,12 @@ test.each([
   [{ OTEL_TRACES_EXPORTER: "otlp" }, true],
   [{ OTEL_EXPORTER_OTLP_ENDPOINT: ENDPOINT, OTEL_TRACES_EXPORTER: "none" }, false],
   [{ OTEL_EXPORTER_OTLP_ENDPOINT: ENDPOINT, OTEL_SDK_DISABLED: "true" }, false],
-])("with %j a process traces: %s", (env, isOn) => {
+])("with %j tracing is enabled: %s", (env, isOn) => {
   expect(isTracingOn(env)).toBe(isOn);
 });
 
 describe("a traceparent", () => {
-  test("is read and written as the standard has it", () => {
+  test("is parsed and formatted according to the standard", () => {
     const text = `00-${TRACE}-${SPAN}-01`;
 
     const context = parseTraceparent(text);
@@ -41,7 +41,7 @@ describe("a traceparent", () => {
     `00-${TRACE}-${"0".repeat(16)}-01`,
     `00-${TRACE.toUpperCase()}-${SPAN}-01`,
     `00-${TRACE}-${SPAN}-01-more`,
-  ])("is none: %j", (text) => {
+  ])("is rejected if invalid: %j", (text) => {
     expect(parseTraceparent(text)).toBeUndefined();
   });
 
@@ -56,7 +56,7 @@ describe("a traceparent", () => {
   });
 });
 
-test("every node finds the same span for an attempt, and another one for the next", () => {
+test("every node derives the same span id for an attempt, and a different one for the next", () => {
   const traceparent = `00-${TRACE}-${SPAN}-01`;
 
   const first = attemptContext(traceparent, "01J", 7);

@@ -1,4 +1,4 @@
-// What holds under every policy, whatever the nodes and the tasks are.
+// Tests the invariants that hold under every balancing policy, for any nodes and tasks.
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { configSchema } from "../../../src/platform/config/schema.js";
@@ -25,10 +25,10 @@ const node = fc.record({
   concurrency: fc.integer({ min: 1, max: 6 }),
   labels: fc.subarray(LABELS),
   types: fc.subarray(TYPES),
-  /** None: all of them. */
+  /** Empty means all queues. */
   queues: fc.subarray(QUEUES),
   standing: fc.constantFrom("active", "active", "active", "draining", "gone", "unleased"),
-  /** How long its attempts took: so long that no slots are held back. */
+  /** Durations of its attempts, long enough that no slots are held back. */
   tookMs: fc.array(fc.integer({ min: 60, max: 5_000 }), { maxLength: 25 }),
 });
 const task = fc.record({
@@ -38,7 +38,7 @@ const task = fc.record({
 });
 const turn = fc.record({
   tasks: fc.array(task, { maxLength: MAX_TASKS }),
-  /** How many of the running attempts end before. */
+  /** Number of running attempts that finish before this turn. */
   ended: fc.nat(20),
 });
 const settings = fc.record({
@@ -54,12 +54,12 @@ const settings = fc.record({
 const takes = (worker: Candidate, { type, requires, queue }: QueuedNeed): boolean =>
   takesQueue(worker, queue) && fits(worker, type, requires);
 
-test.each(POLICY_NAMES)("the config can name %s", (policy) => {
+test.each(POLICY_NAMES)("the config accepts %s", (policy) => {
   expect(configSchema.parse({ balancer: { policy } }).balancer.policy).toBe(policy);
 });
 
 describe.each(POLICY_NAMES)("under %s", (policyName) => {
-  test("no node gets more than its slots or what it cannot run, and none has slots free for what waits", () => {
+  test("no node exceeds its slots or gets a task it cannot run, and no runnable task waits for a free slot", () => {
     fc.assert(
       fc.property(
         fc.array(node, { minLength: 1, maxLength: 6 }),
@@ -120,7 +120,7 @@ describe.each(POLICY_NAMES)("under %s", (policyName) => {
   });
 });
 
-describe("what a node takes beside the others", () => {
+describe("a node's relative slowness", () => {
   function directory(tookMs: Readonly<Record<string, number>>, attempts: number): WorkerDirectory {
     const workers = new WorkerDirectory(1_000, 0, 0);
     for (const [id, ms] of Object.entries(tookMs)) {
@@ -135,22 +135,22 @@ describe("what a node takes beside the others", () => {
   const paces = (workers: WorkerDirectory) =>
     [...workers.all()].map(({ pace }) => Number(pace.slowness("process").toFixed(2)));
 
-  test("is told in steps, so that chance makes no difference", () => {
+  test("is rounded to steps, so that noise has no effect", () => {
     expect(paces(directory({ a: 100, b: 140, c: 80, d: 470, e: 60 }, 20))).toEqual([
       1, 1, 1, 4, 0.71,
     ]);
   });
 
-  test("has bounds: a slow node goes on getting some", () => {
+  test("is capped, so that a slow node still gets some tasks", () => {
     expect(paces(directory({ a: 100, b: 100, c: 100_000 }, 20))).toEqual([1, 1, 8]);
   });
 
-  test("is not told from a few attempts, nor from a few milliseconds", () => {
+  test("is not inferred from a few attempts or a few milliseconds", () => {
     expect(paces(directory({ a: 100, b: 400 }, 19))).toEqual([1, 1]);
     expect(paces(directory({ a: 0, b: 0, c: 1 }, 50))).toEqual([1, 1, 1]);
   });
 
-  test("is not better for failing at once, and worse for failing late", () => {
+  test("is not improved by fast failures, but is worsened by slow ones", () => {
     const workers = directory({ a: 100, b: 100, c: 100 }, 20);
     const failure = { error: undefined, retryable: true, timedOut: false };
     const failed = taskReport("t", 1, { $case: "failure", value: failure });
@@ -163,7 +163,7 @@ describe("what a node takes beside the others", () => {
     expect(paces(workers)).toEqual([1, 1, 4]);
   });
 
-  test("counts for types that it has not run yet", () => {
+  test("applies to types that the node has not run yet", () => {
     const workers = directory({ a: 100, b: 100, c: 470 }, 20);
 
     expect(workers.get("c")?.pace.slowness("mail")).toBe(4);

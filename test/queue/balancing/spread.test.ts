@@ -1,4 +1,4 @@
-// How each policy spreads ten thousand tasks over five nodes, as a table: what docs/reference/benchmarks.md shows.
+// Tests how each policy spreads 10,000 tasks over five nodes. docs/reference/benchmarks.md shows these tables.
 import { describe, expect, test } from "vitest";
 import { seededRandom } from "../../../src/rpc/links/link-table.js";
 import { createPolicy } from "../../../src/queue/balancing/policies.js";
@@ -7,7 +7,10 @@ import { simulateSpread, type SimulatedNode } from "../../support/simulated-spre
 
 const TASKS = 10_000;
 const SLOTS = 8;
-/** Four nodes of 100 ms a task and one of 400 ms run 340 tasks a second. */
+/**
+ * Milliseconds between submissions. Four nodes at 100 ms per task and one at 400 ms can run 340 tasks per
+ * second.
+ */
 const LOADS = { light: 50, half: 6, full: 0 };
 
 function node(id: string, durationMs: number, labels: readonly string[] = []): SimulatedNode {
@@ -25,7 +28,7 @@ function policyOf(policy: PolicyName) {
   return createPolicy({ policy, weights, affinity }, seededRandom(1));
 }
 
-/** One line of a table: the percentage of tasks that each node got. */
+/** Formats a table row with each node's percentage of the tasks. */
 function row(
   name: string,
   started: readonly { readonly nodeId: string }[],
@@ -46,8 +49,8 @@ function tableOf(policy: PolicyName, nodes = ONE_SLOW): string[] {
   });
 }
 
-describe("ten thousand tasks over five nodes, of which n5 takes four times as long", () => {
-  test("least-loaded gives the slow one less, and the others the same", () => {
+describe("10,000 tasks over five nodes, with n5 four times slower", () => {
+  test("least-loaded gives the slow node less and the others equal shares", () => {
     expect(tableOf("least-loaded")).toEqual([
       "light     23.0  23.0  22.9  23.0   8.2",
       "half      25.2  24.6  23.3  23.8   3.1",
@@ -55,7 +58,7 @@ describe("ten thousand tasks over five nodes, of which n5 takes four times as lo
     ]);
   });
 
-  test("power-of-two-choices gives it less where there is a choice", () => {
+  test("power-of-two-choices gives the slow node less when there is a choice", () => {
     expect(tableOf("power-of-two-choices")).toEqual([
       "light     23.2  22.9  22.6  22.4   8.9",
       "half      24.2  24.4  23.7  24.1   3.5",
@@ -63,7 +66,7 @@ describe("ten thousand tasks over five nodes, of which n5 takes four times as lo
     ]);
   });
 
-  test("weighted leans to the weights 4, 2, 1, 1, 1 until every slot is needed", () => {
+  test("weighted favours the weights 4, 2, 1, 1, 1 until every slot is needed", () => {
     expect(tableOf("weighted")).toEqual([
       "light     37.1  28.8  14.4  14.4   5.2",
       "half      45.3  26.0  13.9  13.3   1.6",
@@ -71,12 +74,12 @@ describe("ten thousand tasks over five nodes, of which n5 takes four times as lo
     ]);
   });
 
-  test("label-aware is as least-loaded where no node has labels", () => {
+  test("label-aware matches least-loaded if no node has labels", () => {
     expect(tableOf("label-aware")).toEqual(tableOf("least-loaded"));
   });
 });
 
-test("label-aware keeps the nodes with labels free for the tasks that need them", () => {
+test("label-aware keeps labelled nodes free for the tasks that need them", () => {
   const nodes = [node("n1", 100), node("n2", 100), node("n3", 100)].concat([
     node("gpu", 100, ["gpu"]),
     node("gpu-eu", 100, ["gpu", "eu"]),
@@ -103,7 +106,7 @@ test("label-aware keeps the nodes with labels free for the tasks that need them"
   ]);
 });
 
-test("label-aware sends a type to the nodes that it is drawn to, and on to others when they are full", () => {
+test("label-aware prefers a type's affinity nodes, and overflows to others when they are full", () => {
   const nodes = [node("n1", 100), node("n2", 100), node("ssd", 100, ["ssd"])];
   const shares = (everyMs: number) => {
     const { started } = simulateSpread(policyOf("label-aware"), nodes, { tasks: TASKS, everyMs });
@@ -116,7 +119,7 @@ test("label-aware sends a type to the nodes that it is drawn to, and on to other
   ]);
 });
 
-test("a node that has become slow gets less from then on, and its share again once it is quick", () => {
+test("a node gets fewer tasks while it is slow, and its full share once it recovers", () => {
   const slowFromMs = 20_000;
   const slowToMs = 40_000;
   const nodes = ONE_SLOW.slice(0, 4).concat({

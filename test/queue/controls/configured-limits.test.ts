@@ -1,4 +1,4 @@
-// Limits that the configuration gives, beside those that people set at run time.
+// Tests how configured queue limits interact with limits set at run time.
 import { expect, test } from "vitest";
 import type { QueueLimits } from "../../../src/gen/mesh/v1/queue.js";
 import { configuredChanges, QueueControls } from "../../../src/queue/controls/queue-controls.js";
@@ -7,21 +7,24 @@ import { NOW_MS } from "../../support/queue-fixtures.js";
 
 const limits = (concurrency: number): QueueLimits => ({ ...NO_LIMITS, concurrency });
 
-/** A leader begins with this configuration; what the table says then of the queue `mail`. */
+/**
+ * Applies the configuration as a new leader does. Returns the number of changes and the concurrency of the
+ * queue `mail`.
+ */
 function follow(table: QueueTable, configuration: Readonly<Record<string, QueueLimits>>) {
   const changes = configuredChanges(table, new Map(Object.entries(configuration)));
   for (const change of changes) table.configure(change, NOW_MS);
   return { changes: changes.length, concurrency: table.limitsOf("mail").concurrency };
 }
 
-/** As PUT /queues/mail does. */
+/** Sets limits as PUT /queues/mail does. */
 const put = (table: QueueTable, given: QueueLimits) =>
   table.configure(
     { name: "mail", paused: undefined, limits: given, configured: undefined },
     NOW_MS,
   );
 
-test("they are taken up once, and what people set holds until they change", () => {
+test("configured limits apply once, and a run-time change lasts until they change", () => {
   const table = new QueueTable();
   expect(follow(table, { mail: limits(3) })).toEqual({ changes: 1, concurrency: 3 });
   expect(follow(table, { mail: limits(3) })).toEqual({ changes: 0, concurrency: 3 });
@@ -32,7 +35,7 @@ test("they are taken up once, and what people set holds until they change", () =
   expect(follow(table, { mail: limits(4) })).toEqual({ changes: 1, concurrency: 4 });
 });
 
-test("a limit that people have lifted stays so, in a node that starts from a snapshot, too", () => {
+test("a limit removed at run time stays removed after a snapshot restore", () => {
   const table = new QueueTable();
   follow(table, { mail: limits(3) });
   put(table, NO_LIMITS);
@@ -43,7 +46,7 @@ test("a limit that people have lifted stays so, in a node that starts from a sna
   expect(follow(restored, { mail: limits(3) })).toEqual({ changes: 0, concurrency: 0 });
 });
 
-test("what the configuration no longer names has no limits, unless people have set some", () => {
+test("a queue removed from the configuration loses its limits, unless they were set at run time", () => {
   const table = new QueueTable();
   follow(table, { mail: limits(3) });
   expect(follow(table, {})).toEqual({ changes: 1, concurrency: 0 });

@@ -1,5 +1,5 @@
-// Which queue's task is next: priorities and aging, shares by weight, and queues that may not start
-// anything standing in nobody's way.
+// Tests the choice of the next task across queues: priorities, aging, weighted shares and skipping blocked
+// queues.
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { QueueLimits } from "../../../src/gen/mesh/v1/queue.js";
@@ -12,7 +12,7 @@ import { NOW_MS, pendingTask, runningTask } from "../../support/queue-fixtures.j
 
 const AGING_MS = 1_000;
 
-/** Pending tasks whose queues are set as given; the clock is the test's. */
+/** Pending tasks with configurable queues and a manual clock. */
 class Order {
   readonly gates = new QueueGates();
   readonly pending = new PendingSet({ gate: this.gates, agingMs: AGING_MS });
@@ -35,7 +35,7 @@ class Order {
     }
   }
 
-  /** Queues of the next tasks, up to so many in one turn. */
+  /** Starts up to `count` tasks in one turn, and returns their queues. */
   start(count: number): string[] {
     const turn = this.pending.turn(this.nowMs);
     const queues: string[] = [];
@@ -54,8 +54,8 @@ function counts(queues: readonly string[]): Record<string, number> {
   return byQueue;
 }
 
-describe("queues of one priority", () => {
-  test("take turns, however much one of them has waiting", () => {
+describe("queues at the same priority", () => {
+  test("take turns, regardless of backlog size", () => {
     const order = new Order();
     order.add("huge", 10_000);
     order.add("small", 5);
@@ -65,7 +65,7 @@ describe("queues of one priority", () => {
     expect(counts(order.start(6))).toEqual({ huge: 6 });
   });
 
-  test("share by weight, over one turn as over many", () => {
+  test("share by weight, within one turn and across turns", () => {
     const order = new Order();
     order.set("a", { weight: 5 });
     order.set("b", { weight: 3 });
@@ -76,7 +76,7 @@ describe("queues of one priority", () => {
     expect(counts(single)).toEqual({ a: 500, b: 300, c: 100 });
   });
 
-  test("save up nothing while they have nothing to run", () => {
+  test("accumulate no credit while idle", () => {
     const order = new Order();
     order.add("busy", 1_000);
     order.start(500);
@@ -85,7 +85,7 @@ describe("queues of one priority", () => {
     expect(counts(order.start(100))).toEqual({ busy: 50, late: 50 });
   });
 
-  test("a queue that hands in one task at a time takes no more than its share", () => {
+  test("a queue that submits one task at a time gets no more than its share", () => {
     const order = new Order();
     order.add("steady", 100);
     const started: string[] = [];
@@ -99,7 +99,7 @@ describe("queues of one priority", () => {
 });
 
 describe("priority", () => {
-  test("comes before the shares of queues", () => {
+  test("takes precedence over queue weights", () => {
     const order = new Order();
     order.set("a", { weight: 100 });
     order.add("a", 3, 5);
@@ -134,7 +134,7 @@ describe("priority", () => {
     expect(counts(order.start(400))).toEqual({ high: 360, fresh: 30, old: 10 });
   });
 
-  test("yields nothing to an aged task that nobody can run", () => {
+  test("yields nothing to an aged task that no worker can run", () => {
     const order = new Order();
     order.pending.add(
       pendingTask("gpu", 1, { priority: 0, requires: ["gpu"], runAtMs: NOW_MS }),
@@ -153,8 +153,8 @@ describe("priority", () => {
   });
 });
 
-describe("a queue that may start nothing", () => {
-  test("is passed over while it is paused, and holds nothing in memory", () => {
+describe("a blocked queue", () => {
+  test("is skipped while paused, and holds nothing in memory", () => {
     const order = new Order();
     order.add("held", 1_000, 9);
     order.set("held", {}, true);
@@ -163,7 +163,7 @@ describe("a queue that may start nothing", () => {
 
     expect(order.pending.size).toBe(2);
     expect(order.start(10)).toEqual(["free", "free"]);
-    // Resumed, it is read from Redis again.
+    // Once resumed, it is read from Redis again.
     order.set("held", {}, false);
     expect(order.pending.linesToRead(NOW_MS)).toMatchObject([{ queue: "held", priority: 9 }]);
   });
@@ -176,7 +176,7 @@ describe("a queue that may start nothing", () => {
     expect(order.pending.linesToRead(NOW_MS)).toEqual([]);
   });
 
-  test("is passed over at its limit of tasks that run, until one ends", () => {
+  test("is skipped at its concurrency limit until a task finishes", () => {
     const order = new Order();
     order.set("few", { concurrency: 2 });
     order.add("few", 10, 9);
@@ -187,7 +187,7 @@ describe("a queue that may start nothing", () => {
     expect(order.start(4)).toEqual(["few", "free"]);
   });
 
-  test("counts what runs when a leader is elected", () => {
+  test("counts tasks that are already running when a leader is elected", () => {
     const gates = new QueueGates(undefined, [runningTask("a", 1, { queue: "few" })]);
     gates.configure(
       {
@@ -204,7 +204,7 @@ describe("a queue that may start nothing", () => {
     expect(gates.opensAtMs("few")).toBe(0);
   });
 
-  test("says when its rate lets it go on", () => {
+  test("reports when its rate limit allows the next start", () => {
     const order = new Order();
     order.set("slow", { rate: { count: 1, perMs: 250, burst: 1 } });
     order.add("slow", 2);
@@ -217,8 +217,8 @@ describe("a queue that may start nothing", () => {
   });
 });
 
-describe("whatever is set and submitted", () => {
-  test("no limit is passed, and every task of a queue that is open gets its turn", () => {
+describe("for any settings and submissions", () => {
+  test("no limit is exceeded, and every task eventually starts", () => {
     const queue = fc.constantFrom("a", "b", "c");
     const limits = fc.record({
       concurrency: fc.constantFrom(0, 1, 2),
@@ -243,7 +243,7 @@ describe("whatever is set and submitted", () => {
           running.push(...started);
           for (const [name, count] of Object.entries(counts(running))) {
             const { concurrency = 0 } = set.get(name) ?? {};
-            // A limit that was lowered stops new ones alone.
+            // Lowering a limit only prevents new starts.
             if (concurrency > 0 && started.includes(name)) {
               expect(count).toBeLessThanOrEqual(concurrency);
             }
@@ -262,7 +262,7 @@ describe("whatever is set and submitted", () => {
           if (ended !== undefined) order.gates.ended(ended);
           order.nowMs += 50;
         }
-        // What runs ends, and time goes on: everything starts in the end.
+        // As tasks finish and time passes, every task eventually starts.
         for (let rounds = 0; rounds < 2_000 && open > 0; rounds += 1) {
           for (const ended of running.splice(0)) order.gates.ended(ended);
           order.nowMs += 50;

@@ -8,7 +8,7 @@ beforeEach(() => {
 });
 afterEach(() => vi.useRealTimers());
 
-test("a clock that is set forward past a deadline is noticed within a minute", async () => {
+test("a clock jump past a deadline is detected within a minute", async () => {
   const overdue: string[] = [];
   const deadlines = new Deadlines({
     now: () => Date.now(),
