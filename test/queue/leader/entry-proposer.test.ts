@@ -1,4 +1,5 @@
-// The leader's leader: what it foresees agrees with what is committed, and nobody waits for ever.
+// Tests the leader's entry proposer. Its speculative state must match what is committed, and no caller may wait
+// forever.
 import { describe, expect, test } from "vitest";
 import type { CommandBatch, Release } from "../../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
@@ -24,7 +25,7 @@ import {
   workerHello,
 } from "../../support/queue-fixtures.js";
 
-/** The task "a" of entry 1 is taken from its node. */
+/** A release of task "a", which entry 1 assigned. */
 const released = (reason: Release["reason"], runAtMs = 0): Release => {
   return { taskId: "a", fence: 1, reason, cause: "", runAtMs };
 };
@@ -61,7 +62,7 @@ function openProposer() {
     workers.granted(nodeId, 0);
     return worker;
   };
-  /** Commits the oldest open proposal; the kinds of its commands. */
+  /** Commits the oldest pending proposal and returns its command kinds. */
   const commit = async () => {
     const entry = log.take();
     if (entry === undefined) throw new Error("nothing was proposed");
@@ -76,7 +77,7 @@ function openProposer() {
   return { proposer, table, workers, log, lost, attach, commit, running };
 }
 
-/** With the task "a" running on "n1", its first attempt. */
+/** Opens a proposer with the first attempt of task "a" running on "n1". */
 async function openRunning() {
   const opened = openProposer();
   opened.attach("n1");
@@ -95,7 +96,7 @@ const completed = (taskId: string, fence: number) => ({
 });
 
 describe("the proposer", () => {
-  test("submits and assigns in one entry where a slot is free", async () => {
+  test("submits and assigns in one entry if a slot is free", async () => {
     const { proposer, attach, commit, table } = openProposer();
     attach("n1");
 
@@ -119,7 +120,7 @@ describe("the proposer", () => {
     expect(table.size).toBe(0);
   });
 
-  test("assigns a task that lost its node at once, and one that is to wait not before", async () => {
+  test("reassigns a lost task immediately, unless its release has a delay", async () => {
     const { proposer, commit, table } = await openRunning();
 
     proposer.release(released(AttemptOutcome.LOST));
@@ -144,17 +145,17 @@ describe("the proposer", () => {
     expect(table.size).toBe(0);
   });
 
-  test("never assigns a task that was released behind its cancellation", async () => {
+  test("never assigns a task that is released after its cancellation was proposed", async () => {
     const { proposer, attach, commit, table } = openProposer();
     attach("n1");
     void proposer.submit([taskDefinition("a")]);
     await turns();
-    // given the assignment and, behind it, the cancellation are on their way
+    // The assignment and then the cancellation are in flight.
     void proposer.operate(cancellation("a"));
     await turns();
     await commit();
 
-    // when the task is released before the cancellation is committed
+    // The task is released before the cancellation commits.
     proposer.release(released(AttemptOutcome.LOST));
     await turns();
     await commit();
@@ -163,17 +164,17 @@ describe("the proposer", () => {
     expect(table.size).toBe(0);
   });
 
-  test("frees the slot once where a report meets a cancellation that is on its way", async () => {
+  test("frees the slot once if a report races with an in-flight cancellation", async () => {
     const { proposer, attach, commit, running } = openProposer();
     attach("n1");
     void proposer.submit([taskDefinition("a")]);
     await turns();
-    // given the assignment and, behind it, the cancellation are on their way
+    // The assignment and then the cancellation are in flight.
     void proposer.operate(cancellation("a"));
     await turns();
     await commit();
 
-    // when the attempt ends before the cancellation is committed
+    // The attempt finishes before the cancellation commits.
     proposer.finish(completed("a", 1));
     await turns();
     await commit();
@@ -182,7 +183,7 @@ describe("the proposer", () => {
     expect(running("n1")).toBe(0);
   });
 
-  test("counts a worker that attaches while its tasks are being taken away", async () => {
+  test("counts slots correctly for a worker that attaches while its tasks are being released", async () => {
     const { proposer, attach, commit, running, table } = openProposer();
     table.apply(1, {
       atMs: NOW_MS,
@@ -250,7 +251,7 @@ describe("the proposer", () => {
     expect(await commit()).toEqual(["finish", "assign"]);
   });
 
-  test("keeps an entry of failures with long stacks within its bound", async () => {
+  test("keeps an entry of failures with long stacks within the size limit", async () => {
     const { proposer, attach, commit, log } = openProposer();
     attach("n1", 500);
     void proposer.submit(Array.from({ length: 500 }, (_, at) => taskDefinition(`t${at}`)));
@@ -269,7 +270,7 @@ describe("the proposer", () => {
   });
 });
 
-describe("a submission of many tasks", () => {
+describe("a large submission", () => {
   const tasks = (count: number, name = "t") =>
     Array.from({ length: count }, (_, at) => taskDefinition(`${name}${at}`));
   const submitted = ({ batch }: { readonly batch: CommandBatch }) => {
@@ -277,7 +278,7 @@ describe("a submission of many tasks", () => {
     return first?.kind?.$case === "submit" ? first.kind.value.tasks.length : 0;
   };
 
-  test("takes several entries, and is answered with the last of them", async () => {
+  test("spans several entries, and resolves with the last one", async () => {
     const { proposer, log, commit } = openProposer();
 
     const index = proposer.submit(tasks(4_500));
@@ -292,7 +293,7 @@ describe("a submission of many tasks", () => {
     expect([await index, await next]).toEqual([3, 3]);
   });
 
-  test("comes a few at a time while others end, whose slots would wait for it", async () => {
+  test("is proposed in small parts while tasks finish, so that their slots are not delayed", async () => {
     const { proposer, log, commit } = await openRunning();
 
     const index = proposer.submit(tasks(250));
@@ -309,7 +310,7 @@ describe("a submission of many tasks", () => {
     expect(await index).toBe(4);
   });
 
-  test("that is in an entry in part may have been kept when leadership is lost", async () => {
+  test("has an unknown outcome if leadership is lost after part of it was proposed", async () => {
     const { proposer, log } = await openRunning();
     proposer.finish(completed("a", 1));
 
@@ -323,8 +324,8 @@ describe("a submission of many tasks", () => {
   });
 });
 
-describe("an proposer whose proposal fails", () => {
-  test("is closed when the log refuses: everyone hears, and it is told once", async () => {
+describe("a proposer whose proposal fails", () => {
+  test("closes when the log rejects it, failing every caller and calling onLost once", async () => {
     const { proposer, log, lost } = openProposer();
     log.refusal = "transferring";
 
@@ -339,7 +340,7 @@ describe("an proposer whose proposal fails", () => {
     });
   });
 
-  test("is closed when entries on their way are lost: what waits behind them is refused", async () => {
+  test("closes when in-flight entries are lost, and rejects the queued calls", async () => {
     const { proposer, log, lost } = openProposer();
     const waiting: Promise<number>[] = [];
     for (let entry = 0; entry < 6; entry += 1) {

@@ -1,4 +1,4 @@
-// The order of starts when the backlog is much larger than the leader's memory.
+// Tests the order of starts when the backlog is much larger than the leader's memory.
 import { ulid } from "ulid";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { PerKeyLimits } from "../../../src/gen/mesh/v1/queue.js";
@@ -141,7 +141,7 @@ describe("keys", () => {
     expect(old.map((id) => mesh.truth.tasks.get(id)?.attempts)).toEqual([1, 1, 1]);
   });
 
-  test("keep their concurrency limit without the leader and Redis", async () => {
+  test("keep their concurrency limit after losing the leader and Redis", async () => {
     await limitKeys({ concurrency: 2 });
     mesh.attach("n1", 50);
     for (let n = 0; n < 8; n += 1) await submit(5, { concurrencyKey: `k${n}` });
@@ -152,7 +152,7 @@ describe("keys", () => {
     expect(await nextStarts(1)).toHaveLength(8 * 2 + 5);
   });
 
-  test("keep their rate limit without the leader and Redis", async () => {
+  test("keep their rate limit after losing the leader and Redis", async () => {
     await limitKeys({ rate: { count: 1, perMs: 500, burst: 1 } });
     mesh.attach("n1", 50);
     for (let n = 0; n < 8; n += 1) await submit(5, { concurrencyKey: `k${n}` });

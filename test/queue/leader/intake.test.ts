@@ -28,7 +28,7 @@ function setUp() {
           (error: unknown) => errors.push(`${sender}${at} ${(error as QueueError).code}`),
         ),
     );
-  /** Lets the window fill, and then commits all that is in it after `delayOf(slices)`. */
+  /** Lets the window fill, and then commits its contents after `delayOf(slices)`. */
   const roundTrip = async (delayOf: DelayOf) => {
     for (let before = -1; before !== running.length;) {
       before = running.length;
@@ -84,7 +84,7 @@ describe("the window", () => {
     expect(intake.windowBytes).toBe(SLICE);
   });
 
-  test("does not move until Redis has caught up", async () => {
+  test("does not advance until Redis has caught up", async () => {
     const { clock, intake, started, enqueue, roundTrip } = setUp();
     clock.redisLagMs = 2_000;
     enqueue("a", [SLICE, SLICE]);
@@ -98,7 +98,7 @@ describe("the window", () => {
     expect(started).toEqual(["a0", "a1"]);
   });
 
-  test("moves once a second while Redis is stalled", async () => {
+  test("advances once a second while Redis is stalled", async () => {
     const { clock, intake, started, enqueue, roundTrip } = setUp();
     clock.redisLagMs = 2_000;
     enqueue("a", [SLICE, SLICE, SLICE]);
@@ -134,7 +134,7 @@ test("senders that compete share the credit", () => {
   expect([alone, intake.creditBytes("a")]).toEqual([2 * SLICE, SLICE / 2]);
 });
 
-test("a call that times out is rejected whole, unless it has started", async () => {
+test("a call that times out is rejected entirely, unless it has started", async () => {
   const { intake, clock, started, errors, enqueue, roundTrip } = setUp();
   enqueue("started", [SLICE, SLICE], 100);
   enqueue("waiting", [SLICE, SLICE], 100);

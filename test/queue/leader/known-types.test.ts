@@ -15,7 +15,7 @@ beforeEach(() => {
 });
 afterEach(() => vi.useRealTimers());
 
-/** Waits for a type; what became of that so far. */
+/** Starts waiting for a type. `became` returns the outcome so far. */
 function wait(type: string): { readonly became: () => string } {
   let became = "waits";
   types.settled([{ type }]).then(
@@ -31,7 +31,7 @@ function attach(type: string): void {
 }
 
 describe("a type that no node handles", () => {
-  test("is waited for while nodes may not have attached to a new leader yet", async () => {
+  test("is awaited while nodes may still be attaching to a new leader", async () => {
     const early = wait("mail");
     await vi.advanceTimersByTimeAsync(1_000);
     expect(early.became()).toBe("waits");
@@ -41,7 +41,7 @@ describe("a type that no node handles", () => {
     expect(early.became()).toBe("taken");
   });
 
-  test("is unknown once they have had the time", async () => {
+  test("is unknown once the wait limit has passed", async () => {
     const early = wait("mail");
     await vi.advanceTimersByTimeAsync(1_500);
     expect(early.became()).toBe("unknown");
@@ -51,7 +51,7 @@ describe("a type that no node handles", () => {
     expect(late.became()).toBe("unknown");
   });
 
-  test("is waited for anew when a node has just gone", async () => {
+  test("is awaited again after a node detaches", async () => {
     await vi.advanceTimersByTimeAsync(60_000);
     types.detached();
     const asked = wait("mail");
@@ -65,7 +65,7 @@ describe("a type that no node handles", () => {
     expect(asked.became()).toBe("unknown");
   });
 
-  test("is for the next leader to know where the term is over", async () => {
+  test("is left to the next leader when the term ends", async () => {
     const asked = wait("mail");
     types.close();
     await vi.advanceTimersByTimeAsync(0);

@@ -1,7 +1,9 @@
-// A leader's leader under random calls, commits, lost workers, elections, queues that are paused and
-// limited, a clock that is set back and forth, and a Redis that goes down, loses answers and writes, and is read where it is not written: no task is lost, none runs twice
-// at a time or after its end, and no queue does what it may not. Keys keep their limits and order,
-// and no runnable task waits next to a free slot, although the leader's memory holds only a few tasks.
+// Simulates the queue leader under random calls, commits, lost workers, elections, queue pauses and limits, and
+// clock jumps. Redis goes down, loses responses and writes, and serves stale reads.
+//
+// No task may be lost, run twice concurrently or run after it finished. Queues and keys must keep their limits
+// and order. No runnable task may wait while a slot is free, although the leader's memory holds only a few
+// tasks.
 import fc from "fast-check";
 import { ulid } from "ulid";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
@@ -242,7 +244,7 @@ async function run(chosen: readonly Step[], prefetch: number): Promise<Simulated
   return leader;
 }
 
-describe("a leader's leader", () => {
+describe("the queue leader", () => {
   beforeEach(() => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
   });
@@ -250,14 +252,14 @@ describe("a leader's leader", () => {
     vi.useRealTimers();
   });
 
-  test("ends every acknowledged task, runs none twice, and answers every call", async () => {
+  test("finishes every acknowledged task, runs none twice, and responds to every call", async () => {
     let prefetched = 0;
     await fc.assert(
       fc.asyncProperty(
         fc.array(step, { minLength: 10, maxLength: 60, size: "max" }),
         fc.constantFrom(0, 3, 3),
         async (chosen, prefetch) => {
-          // What a failed run left behind is not this one's.
+          // Discard timers left by a failed run.
           vi.clearAllTimers();
           const leader = await run(chosen, prefetch);
           prefetched += leader.prefetched.length;
@@ -275,8 +277,8 @@ describe("a leader's leader", () => {
     expect(prefetched).toBeGreaterThan(50);
   });
 
-  describe("that is elected while reads come from a server that is behind", () => {
-    /** With a task that was submitted, and where Redis was before and after. */
+  describe("elected while reads come from a lagging server", () => {
+    /** Submits a task, and returns Redis's applied index before and after. */
     async function withTask() {
       const leader = new SimulatedLeader();
       const inStep = async () => {
@@ -302,7 +304,7 @@ describe("a leader's leader", () => {
       }
     }
 
-    test("runs a task that it could not see there", async () => {
+    test("runs a task that the server does not have yet", async () => {
       const { leader, before } = await withTask();
 
       await electedReadingAt(leader, before);
@@ -314,7 +316,7 @@ describe("a leader's leader", () => {
       await leader.close();
     });
 
-    test("does not run again what is pending there and has ended since", async () => {
+    test("does not rerun a finished task that the server still shows as pending", async () => {
       const { leader, after } = await withTask();
       leader.attach("n1");
       await leader.settle();
@@ -327,7 +329,7 @@ describe("a leader's leader", () => {
     });
   });
 
-  test("refuses cancellations and retries while too many are under way", async () => {
+  test("rejects cancellations and retries while too many are in flight", async () => {
     const leader = new SimulatedLeader();
     const calls = Array.from({ length: 20_001 }, (_, n) => {
       const taskIds = [ulid(n)];

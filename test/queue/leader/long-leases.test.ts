@@ -30,7 +30,7 @@ async function submit() {
   await pass(0);
 }
 
-/** Its stream stays open, and it sends no keepalives. */
+/** Freezes n1, so that its stream stays open but it sends no keepalives. */
 const freeze = () => Object.assign(mesh.nodes.get("n1") ?? {}, { attached: false });
 
 test("a silent worker gets no new tasks after a second, and keeps its own for the lease", async () => {

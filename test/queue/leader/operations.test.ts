@@ -1,5 +1,4 @@
-// A call that changes something takes effect once, however often it is sent, however late a copy comes,
-// and whoever leads by then.
+// Tests that a mutating call takes effect once, despite duplicates, late copies and leader changes.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { ulid } from "ulid";
 import type { Command } from "../../../src/gen/mesh/v1/command.js";
@@ -24,7 +23,7 @@ async function commitAll(leader: SimulatedLeader): Promise<void> {
   await leader.pass(20);
 }
 
-/** A task that waits: there is no node. */
+/** Creates a task that stays pending because no node is attached. */
 async function waiting(): Promise<SimulatedLeader> {
   const leader = new SimulatedLeader();
   leader.submit(submission({ id: ID }));
@@ -40,8 +39,8 @@ beforeEach(() => {
 });
 afterEach(() => vi.useRealTimers());
 
-describe("a call that is sent twice", () => {
-  test("does nothing where its first try was done by a leader before, and others have changed it since", async () => {
+describe("a duplicate call", () => {
+  test("has no effect if an earlier leader applied it and the task has changed since", async () => {
     const leader = await waiting();
     const cancelled = leader.newOperation();
     leader.cancel(ID, cancelled);
@@ -53,7 +52,7 @@ describe("a call that is sent twice", () => {
     await commitAll(leader);
     expect(statusOf(leader)).toBe(TaskStatus.PENDING);
 
-    // when the old leader's copy of the cancellation is handed on, and then one of the retry
+    // Deliver late copies of the cancellation and then of the retry.
     leader.cancel(ID, cancelled);
     await commitAll(leader);
     expect(statusOf(leader)).toBe(TaskStatus.PENDING);
@@ -62,12 +61,12 @@ describe("a call that is sent twice", () => {
     leader.retry(ID, retried);
     await commitAll(leader);
 
-    // then each has taken effect once, and the task stays cancelled
+    // Each took effect only once, so the task stays cancelled.
     expect(statusOf(leader)).toBe(TaskStatus.CANCELLED);
     await leader.close();
   });
 
-  test("takes effect once where both are in one entry, or on their way at the same time", async () => {
+  test("takes effect once if the copies share an entry or are in flight together", async () => {
     const leader = await waiting();
     const asked = leader.newOperation();
 
@@ -83,7 +82,7 @@ describe("a call that is sent twice", () => {
     await leader.close();
   });
 
-  test("does not take a task from its node that was cancelled before and runs again", async () => {
+  test("does not cancel a task again that was retried and is running", async () => {
     const leader = await waiting();
     const asked = leader.newOperation();
     leader.cancel(ID, asked);
@@ -102,7 +101,7 @@ describe("a call that is sent twice", () => {
     await leader.close();
   });
 
-  test("keeps a task at hand that a copy of a cancellation names", async () => {
+  test("does not evict a retried task from memory", async () => {
     const leader = await waiting();
     const asked = leader.newOperation();
     leader.cancel(ID, asked);
@@ -119,7 +118,7 @@ describe("a call that is sent twice", () => {
     await leader.close();
   });
 
-  test("is a retry once, also where the task has died again meanwhile", async () => {
+  test("retries only once, even if the task has died again", async () => {
     const leader = await waiting();
     leader.attach("n1");
     await commitAll(leader);
@@ -142,7 +141,7 @@ describe("a call that is sent twice", () => {
   });
 });
 
-describe("calls of several clients in one entry", () => {
+describe("calls from several clients in one entry", () => {
   const retry = (): NonNullable<Command["kind"]> => ({
     $case: "retry",
     value: { taskIds: [ID], onlyDead: false },
@@ -153,7 +152,7 @@ describe("calls of several clients in one entry", () => {
     ["cancel, retry", [cancel, retry], TaskStatus.RUNNING],
     ["retry, cancel, retry", [retry, cancel, retry], TaskStatus.RUNNING],
     ["cancel, retry, cancel", [cancel, retry, cancel], TaskStatus.CANCELLED],
-  ])("take effect in their order: %s", async (_what, kinds, expected) => {
+  ])("take effect in order: %s", async (_what, kinds, expected) => {
     const leader = await waiting();
     if (kinds[0] === retry) leader.cancel(ID);
     await commitAll(leader);
@@ -173,8 +172,8 @@ describe("calls of several clients in one entry", () => {
   });
 });
 
-describe("a call that comes late", () => {
-  test("does nothing once it has expired by the clock of the log", async () => {
+describe("a late call", () => {
+  test("has no effect once it has expired in log time", async () => {
     const leader = await waiting();
     const asked = operation("late", leader.logNowMs);
 
@@ -190,7 +189,7 @@ describe("a call that comes late", () => {
   test.each([
     ["further ahead than anything is remembered", 16 * 60_000, "ahead of log time"],
     ["missing", Number.NEGATIVE_INFINITY, "is missing"],
-  ])("is refused where its expiry is %s", async (_what, aheadMs, said) => {
+  ])("is rejected if its expiry is %s", async (_what, aheadMs, said) => {
     const leader = await waiting();
     const expiresAtMs = Math.max(0, leader.logNowMs + aheadMs);
     const told = leader.operate(cancel(), operation("wrong", expiresAtMs));
@@ -204,7 +203,7 @@ describe("a call that comes late", () => {
   });
 });
 
-test("a key that was used for another body is refused, and the first call stands", async () => {
+test("a key reused with a different body is rejected", async () => {
   const leader = await waiting();
   const asked = { ...leader.newOperation(), fingerprint: "one" };
   void leader.operate(cancel(), asked);
@@ -218,7 +217,7 @@ test("a key that was used for another body is refused, and the first call stands
   await leader.close();
 });
 
-test("what was refused stays refused: a copy is not done later", async () => {
+test("a duplicate of a rejected call is rejected too", async () => {
   const leader = await waiting();
   const asked = leader.newOperation();
   const refused = leader.leader.operations.refuse(asked, new QueueError("last_worker", "alone"));

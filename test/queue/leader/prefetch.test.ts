@@ -1,4 +1,4 @@
-// The leader's side of prefetch: who gets credit for which tasks, and when a recall is complete.
+// Tests the leader's side of prefetch: which workers get credit for which tasks, and when a recall completes.
 import { ulid } from "ulid";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { PERMIT_MS, startedBy, UNSTARTED } from "../../../src/contract/worker-protocol.js";
@@ -45,7 +45,7 @@ async function finish(count: number): Promise<void> {
   }
 }
 
-/** A worker with one slot that has finished five tasks of a backlog. Returns the others. */
+/** Attaches a one-slot worker that finishes five tasks of a backlog. Returns the remaining task ids. */
 async function busyWorker(left = 15, more: Partial<SubmitTaskRequest> = {}): Promise<string[]> {
   mesh.attach("n1", 1);
   await commit();

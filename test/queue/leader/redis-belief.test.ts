@@ -1,4 +1,4 @@
-// When the leader takes back its belief in Redis, and how often it restores it.
+// Tests when the leader stops trusting Redis's state, and how often it restores Redis.
 import { describe, expect, test } from "vitest";
 import { RedisBelief } from "../../../src/queue/leader/redis-sync.js";
 import type { ApplyOutcome } from "../../../src/queue/redis/apply/apply-outcome.js";
@@ -13,8 +13,8 @@ const contradicted = (index: number): ApplyOutcome => ({
   contradictions: [{ id: "a", reason: "not-found" }],
 });
 
-describe("the belief in Redis", () => {
-  test("ends with a refusal, until Redis was restored", () => {
+describe("trust in Redis", () => {
+  test("is lost after a script error, until Redis is restored", () => {
     const belief = new RedisBelief();
     belief.refused(replied("WRONGTYPE Operation against a key"), 7);
     expect(belief.doubt).toContain("WRONGTYPE");
@@ -29,13 +29,13 @@ describe("the belief in Redis", () => {
     replied("ERR ACL failure in script: User u has no permissions to run the 'xadd' command"),
     new ForeignQueue("other"),
     new LaterLayout(99),
-  ])("stays where a script left its mark if it had written, or wrote nothing: %s", (error) => {
+  ])("is kept if the script wrote nothing or marked its partial write: %s", (error) => {
     const belief = new RedisBelief();
     belief.refused(error, 7);
     expect(belief.doubt).toBeUndefined();
   });
 
-  test("ends with a contradiction, and not again with one that outlasts the restore", () => {
+  test("is lost after a contradiction, but not again if the same one survives the restore", () => {
     const belief = new RedisBelief();
     expect(belief.isContradicted([emptyOutcome(4), contradicted(5)])).toBe(true);
     expect(belief.doubt).toBe("Redis contradicts entry 5 of the log: task a is not-found");
@@ -47,7 +47,7 @@ describe("the belief in Redis", () => {
     expect(belief.isContradicted([contradicted(6)])).toBe(true);
   });
 
-  test("lets time pass between restores, more each time, until Redis is past what showed the need", () => {
+  test("backs off between restores until Redis passes the entry that failed", () => {
     const belief = new RedisBelief();
     const pauses: number[] = [];
     for (let time = 0; time < 9; time += 1) {

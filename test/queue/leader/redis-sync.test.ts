@@ -1,4 +1,5 @@
-// Redis follows the log: no gap, no repeat, one call at a time, through outages and lost writes.
+// Tests that Redis follows the log without gaps or repeats, one call at a time, through outages and lost
+// writes.
 import fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { CommittedEntry } from "../../../src/queue/state/committed-entry.js";
@@ -17,13 +18,13 @@ import { turns } from "../../support/queue-fixtures.js";
 
 type Fault =
   | "none"
-  /** Not reached. */
+  /** Redis is unreachable. */
   | "down"
-  /** Applied, but the answer is lost. */
+  /** The call is applied, but its response is lost. */
   | "answer-lost"
-  /** Redis forgets everything before the call. */
+  /** Redis loses all data before the call. */
   | "flushed"
-  /** Somebody else applies an entry before the call. */
+  /** Another writer applies an entry before the call. */
   | "overtaken";
 
 class FaultyRedis {
@@ -114,7 +115,7 @@ async function settled(done: () => boolean): Promise<void> {
   expect(done()).toBe(true);
 }
 
-describe("bringing Redis to the truth", () => {
+describe("RedisSync", () => {
   beforeEach(() => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   });
@@ -122,7 +123,7 @@ describe("bringing Redis to the truth", () => {
     vi.useRealTimers();
   });
 
-  test("does not follow the log before Redis is about where the log is", async () => {
+  test("is not in step until Redis has nearly caught up with the log", async () => {
     const redis = new FaultyRedis();
     const { sync, states } = syncWith(redis, 1_000);
     const followsAt: number[] = [];
@@ -136,7 +137,7 @@ describe("bringing Redis to the truth", () => {
     expect(followsAt.at(-1)).toBe(1_000);
   });
 
-  test("does not follow the log while Redis can be read and refuses every write", async () => {
+  test("is not in step while Redis serves reads but rejects every write", async () => {
     const redis = new FaultyRedis();
     redis.apply = () => Promise.reject(new RedisUnavailable(new Error("it is full")));
     const { sync, states } = syncWith(redis, 3);
@@ -148,7 +149,7 @@ describe("bringing Redis to the truth", () => {
     expect(new Set(states.map(({ kind }) => kind))).toEqual(new Set(["waiting"]));
   });
 
-  test("reaches the end of the log whatever happens to the calls, in order and one at a time", async () => {
+  test("reaches the end of the log despite any faults, in order and one call at a time", async () => {
     const fault = fc.constantFrom<Fault>("none", "down", "answer-lost", "flushed", "overtaken");
     await fc.assert(
       fc.asyncProperty(fc.array(fault, { maxLength: 25 }), fc.nat(15), async (faults, length) => {
@@ -170,7 +171,7 @@ describe("bringing Redis to the truth", () => {
     );
   });
 
-  test("replays from the first entry when Redis was flushed, and says that it was behind", async () => {
+  test("replays from the first entry after a flush, and reports the lag", async () => {
     const redis = new FaultyRedis();
     const { sync, log, states, progress } = syncWith(redis, 6);
     sync.start();
@@ -188,7 +189,7 @@ describe("bringing Redis to the truth", () => {
     expect(redis.violations).toEqual([]);
   });
 
-  test("does not hammer a Redis that is down, however many entries are committed meanwhile", async () => {
+  test("backs off while Redis is down, regardless of new commits", async () => {
     const redis = new FaultyRedis();
     redis.faults = Array.from({ length: 100 }, () => "down" as const);
     const { sync, log } = syncWith(redis, 1);
@@ -208,7 +209,7 @@ describe("bringing Redis to the truth", () => {
     await sync.stop();
   });
 
-  test("trusts nothing of a Redis that stands past the log", async () => {
+  test("does not trust a Redis that is ahead of the log", async () => {
     const redis = new FaultyRedis();
     redis.applied = 1_000;
     const { sync, states, progress } = syncWith(redis, 5);
@@ -221,7 +222,7 @@ describe("bringing Redis to the truth", () => {
     expect(new Set(states.map(({ kind }) => kind))).toEqual(new Set(["stuck"]));
   });
 
-  test("says that it is stuck where the log begins past what Redis has, without trusting it", async () => {
+  test("is stuck if the entries that Redis needs were compacted and there is no snapshot", async () => {
     const redis = new FaultyRedis();
     redis.applied = 3;
     const { sync, states, progress } = syncWith(redis, 20, 10);
@@ -236,7 +237,7 @@ describe("bringing Redis to the truth", () => {
   });
 
   test.each([0, 3, -1])(
-    "restores a Redis that the log does not reach back to, and replays the rest: found at %i",
+    "restores from a snapshot and replays the rest if Redis is at compacted index %i",
     async (found) => {
       const redis = new FaultyRedis();
       redis.applied = found;
@@ -263,7 +264,7 @@ describe("bringing Redis to the truth", () => {
     },
   );
 
-  test("tells what it cannot explain, and tries again instead of ending", async () => {
+  test("reports an unexpected error and retries", async () => {
     const redis = new FaultyRedis();
     vi.spyOn(redis, "apply").mockRejectedValueOnce(new TypeError("x is not a function"));
     const { sync, states } = syncWith(redis, 5);
@@ -278,7 +279,7 @@ describe("bringing Redis to the truth", () => {
     });
   });
 
-  test("is stuck, not broken, while Redis refuses, and goes on when it does not", async () => {
+  test("is stuck while Redis rejects calls, and then continues", async () => {
     const redis = new FaultyRedis();
     const refusing = vi
       .spyOn(redis, "appliedIndex")
@@ -293,7 +294,7 @@ describe("bringing Redis to the truth", () => {
     expect(states[0]?.kind).toBe("stuck");
   });
 
-  test("stops after the call under way, and makes no other", async () => {
+  test("stops after the in-flight call and makes no more", async () => {
     const redis = new FaultyRedis();
     const { sync } = syncWith(redis, 30);
     sync.start();

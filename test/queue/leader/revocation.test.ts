@@ -1,4 +1,4 @@
-// What becomes of a node's tasks once it has said that it gave up its lease.
+// Tests what happens to a node's tasks once it confirms that its lease is revoked.
 import { describe, expect, test } from "vitest";
 import type { Finish, Release } from "../../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
@@ -10,7 +10,7 @@ import { runningTask, taskReport, workerHello } from "../../support/queue-fixtur
 
 const INDEX = 10;
 
-/** A leader in whose table n1 runs a, b and, assigned after INDEX, late; n2 runs other. */
+/** A leader on which n1 runs "a", "b" and "late", and n2 runs "other". Only "late" was assigned after INDEX. */
 function bench() {
   const table = new AssignmentTable();
   table.restore([
@@ -48,8 +48,8 @@ function bench() {
   return { attempts, workers, released, finished };
 }
 
-describe("a node that has given up its lease", () => {
-  test("gives back what it was assigned up to there, and nothing that came after", () => {
+describe("a node whose lease is revoked", () => {
+  test("hands back only the tasks assigned up to the revocation index", () => {
     const { attempts, released, workers } = bench();
 
     expect(attempts.revoked("n1", INDEX, [])).toBe(2);
@@ -73,7 +73,7 @@ describe("a node that has given up its lease", () => {
     expect([...workers.all()].map((worker) => workers.takesWork(worker))).toEqual([false, true]);
   });
 
-  test("keeps the results that it could not tell", () => {
+  test("keeps the results that it had not reported yet", () => {
     const { attempts, released, finished } = bench();
 
     expect(attempts.revoked("n1", INDEX, [taskReport("a", 4)])).toBe(1);
@@ -82,7 +82,7 @@ describe("a node that has given up its lease", () => {
     expect(released.map(({ taskId }) => taskId)).toEqual(["b"]);
   });
 
-  test("gives back what an older result of it speaks of", () => {
+  test("hands back a task whose result has a stale fence", () => {
     const { attempts, released, finished } = bench();
 
     attempts.revoked("n1", INDEX, [taskReport("a", 3)]);

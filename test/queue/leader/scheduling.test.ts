@@ -1,4 +1,4 @@
-// Which task goes where and when: order, spread over the nodes, leases, due times.
+// Tests scheduling: order, balancing across nodes, leases and due times.
 import fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
@@ -21,7 +21,7 @@ function nodes(...concurrencies: number[]): WorkerDirectory {
   return workers;
 }
 
-/** What is assigned at a time of no matter. */
+/** Matches tasks at a fixed, arbitrary time. */
 function assign(...[pending, workers, policy, limit]: Shorter) {
   return matchTasks(pending, workers, policy, limit, NOW_MS).assigns;
 }
@@ -32,14 +32,14 @@ describe("the scheduler", () => {
     ["equal nodes", [10, 10, 10]],
     ["unequal nodes", [4, 8, 16]],
   ])(
-    "spreads light work over %s so that each gets as much, within a fifth",
+    "spreads a light load over %s evenly, to within 20%",
     (_what, concurrencies) => {
       const workers = nodes(...concurrencies);
       const policy = new LeastLoadedPolicy();
       const pending = new PendingSet();
       const got = new Map<string, number>();
       let index = 0;
-      // given a lightly loaded mesh: a few tasks at a time, each ended before the next come
+      // Light load: a few tasks at a time, which finish before the next arrive.
       for (let round = 0; round < 600; round += 1) {
         index += 1;
         const count = 1 + (round % 3);
@@ -59,7 +59,7 @@ describe("the scheduler", () => {
     },
   );
 
-  test("fills every slot, and none twice, under a full load", () => {
+  test("fills every slot exactly once under full load", () => {
     const workers = nodes(4, 8, 16);
     const pending = new PendingSet();
     for (let at = 1; at <= 100; at += 1) pending.add(pendingTask(`t${at}`, at), at);
@@ -72,7 +72,7 @@ describe("the scheduler", () => {
     expect(assign(pending, workers, new LeastLoadedPolicy(), 1_000)).toEqual([]);
   });
 
-  test("gives a task only to a node that has its type and every label", () => {
+  test("assigns a task only to a node that has its type and all its labels", () => {
     const workers = nodes(4);
     workers.attach(workerHello("gpu", { labels: ["gpu", "eu"] }), 0, 0);
     workers.attach(workerHello("mail", { labels: ["gpu", "eu"], types: ["mail"] }), 0, 0);
@@ -87,7 +87,7 @@ describe("the scheduler", () => {
     expect(pending.get("b")).toBeDefined();
   });
 
-  test("gives nothing to a node that is drained or gone", () => {
+  test("assigns nothing to a drained or detached node", () => {
     const workers = nodes(4, 4);
     workers.drain("n1");
     workers.detach("n2");
@@ -98,8 +98,8 @@ describe("the scheduler", () => {
   });
 });
 
-describe("a node's lease, as the leader counts it", () => {
-  test("has run out only a good while after the last grant", () => {
+describe("the leader's view of a node's lease", () => {
+  test("expires a safety margin after the lease from the last grant", () => {
     const workers = nodes(4);
     workers.granted("n1", 5_000);
 
@@ -107,7 +107,7 @@ describe("a node's lease, as the leader counts it", () => {
     expect(workers.isLost("n1", 5_000 + LEASE_MS * 1.25 + 1)).toBe(true);
   });
 
-  test("of an earlier leader is waited for, where the node never came in this term", () => {
+  test("allows for the previous leader's grant if the node has not attached in this term", () => {
     const workers = nodes();
     const lastGrantOfTheOldLeader = HANDOVER_MS;
 
@@ -117,7 +117,7 @@ describe("a node's lease, as the leader counts it", () => {
 });
 
 describe("the order of pending tasks of one kind", () => {
-  test("is that of a sorted list, whatever comes and goes", () => {
+  test("matches a sorted list under any inserts and removals", () => {
     const step = fc.record({
       act: fc.constantFrom("insert", "insert", "shift", "pop", "remove" as const),
       sequence: fc.nat(40),
@@ -148,7 +148,7 @@ describe("the order of pending tasks of one kind", () => {
   });
 });
 
-describe("the clock of scheduled tasks", () => {
+describe("the promotion timer", () => {
   beforeEach(() => {
     vi.useFakeTimers({ now: NOW_MS });
   });
@@ -156,7 +156,7 @@ describe("the clock of scheduled tasks", () => {
     vi.useRealTimers();
   });
 
-  test("rings at the earliest time, and once until the promotion is applied", () => {
+  test("fires at the earliest due time, and only once until the promotion is applied", () => {
     let rings = 0;
     const clock = new PromotionClock(Date.now, () => (rings += 1));
     clock.expect(NOW_MS + 500);
@@ -174,7 +174,7 @@ describe("the clock of scheduled tasks", () => {
     expect(rings).toBe(2);
   });
 
-  test("waits longer than one timer can", () => {
+  test("supports delays beyond the maximum of one timer", () => {
     let rings = 0;
     const clock = new PromotionClock(Date.now, () => (rings += 1));
     clock.expect(NOW_MS + 2 ** 31 + 1_000);
@@ -185,7 +185,7 @@ describe("the clock of scheduled tasks", () => {
     expect(rings).toBe(1);
   });
 
-  test("arms no timer once it is stopped, whatever is expected later", () => {
+  test("sets no timer once it is stopped", () => {
     const clock = new PromotionClock(Date.now, () => undefined);
     clock.expect(NOW_MS + 500);
     clock.stop();

@@ -1,4 +1,4 @@
-// The leader acknowledges a step only if it knows that the step took effect.
+// Tests that the leader acknowledges a step only if it knows that the step took effect.
 import { describe, expect, test } from "vitest";
 import { StepKind, type StepWrite } from "../../../src/gen/mesh/v1/steps.js";
 import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";

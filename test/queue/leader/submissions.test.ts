@@ -1,4 +1,5 @@
-// A submission that is sent twice stays one task: at once, in one request, again later.
+// Tests that a duplicate submission creates one task, whether it is concurrent, in the same request or sent
+// later.
 import { ulid } from "ulid";
 import { describe, expect, test } from "vitest";
 import type { Task, TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
@@ -27,7 +28,7 @@ function leader() {
     down: false,
     caughtUp: Promise.resolve(),
     task: undefined as Task | undefined,
-    /** What happens while it is waited for. */
+    /** Called when the leader waits for Redis to reach an index. */
     onReached: (): boolean => true,
   };
   const inMemory = new Set<string>();
@@ -100,7 +101,7 @@ function leader() {
   });
   const submit = (items: SubmitTaskRequest[], resend = false): Promise<string[]> =>
     submissions.submit({ items, resend }).then((results) => results.map(told));
-  /** The indexes of the receipts; undefined for what was refused. */
+  /** Returns each receipt's index, or undefined for a rejected item. */
   const receipts = (items: SubmitTaskRequest[]): Promise<(number | undefined)[]> =>
     submissions
       .submit({ items, resend: false })
@@ -147,7 +148,7 @@ describe("a submission that is sent twice", () => {
     expect(proposed).toEqual([]);
   });
 
-  test("concurrently is proposed once, and both callers learn of the same task", async () => {
+  test("concurrently is proposed once, and both callers get the same task", async () => {
     const { submit, commit, proposed } = leader();
     const calls = [submit([submission({ id: A })]), submit([submission({ id: A })])];
     await commit();
@@ -169,7 +170,7 @@ describe("a submission that is sent twice", () => {
     expect(proposed).toEqual([A]);
   });
 
-  test("later is known, by id and by key", async () => {
+  test("later is recognized, by id and by key", async () => {
     const { submit, commit, proposed } = leader();
     const first = submit([submission({ id: A, idempotencyKey: "k" })]);
     await commit();
@@ -180,7 +181,7 @@ describe("a submission that is sent twice", () => {
     expect(proposed).toEqual([A]);
   });
 
-  test("is answered with an index by which the first one is committed", async () => {
+  test("returns an index at which the first one is committed", async () => {
     const { receipts, commit, applied } = leader();
     const calls = [
       receipts([submission({ id: A, idempotencyKey: "k" })]),
@@ -189,13 +190,13 @@ describe("a submission that is sent twice", () => {
     await commit();
     expect(await Promise.all(calls)).toEqual([[7], [7]]);
 
-    // given the log has gone on since
+    // The log has advanced since.
     applied.index = 12;
     expect(await receipts([submission({ id: B, idempotencyKey: "k" })])).toEqual([12]);
     expect(await receipts([submission({ id: A })])).toEqual([12]);
   });
 
-  test("to a leader that remembers nothing is found in Redis, by key and when sent again", async () => {
+  test("to a leader with an empty cache is found in Redis, by key or as a resend", async () => {
     const { submit, proposed, redis } = leader();
     redis.ids.add(A);
     redis.keys.set("k", A);
@@ -205,7 +206,7 @@ describe("a submission that is sent twice", () => {
     expect(proposed).toEqual([]);
   });
 
-  test("while it runs is never proposed, even with Redis down and its definition forgotten", async () => {
+  test("while it runs is never proposed, even with Redis down and its definition evicted", async () => {
     const { submit, proposed, redis, inMemory } = leader();
     redis.down = true;
     inMemory.add(A);
@@ -215,7 +216,7 @@ describe("a submission that is sent twice", () => {
     expect(proposed).toEqual([]);
   });
 
-  test("fails for every caller where the outcome of the first is unknown", async () => {
+  test("fails for every caller if the first one's outcome is unknown", async () => {
     const { submit, failures } = leader();
     const first = submit([submission({ id: A })]);
     const second = submit([submission({ id: A })]);
@@ -251,7 +252,7 @@ test("a resend is answered from the log, even after its task has finished", asyn
   expect(results.map(told)).toEqual([`known ${A}`]);
 });
 
-describe("a request of several items", () => {
+describe("a request with several items", () => {
   const many = (count: number, from = 0) =>
     Array.from({ length: count }, (_, at) => submission({ id: ulid(from + at + 1) }));
 
@@ -277,7 +278,7 @@ describe("a request of several items", () => {
     await expect(call).rejects.toMatchObject({ code: "outcome_unknown" });
   });
 
-  test("keeps the good ones and refuses the bad alone, in order", async () => {
+  test("accepts the valid items and rejects the invalid ones, in order", async () => {
     const { submit, commit } = leader();
     const call = submit([
       submission({ id: A, priority: 99 }),
@@ -289,7 +290,7 @@ describe("a request of several items", () => {
     expect(await call).toEqual(["refused invalid_field", `created ${B}`, "refused unknown_type"]);
   });
 
-  test("with a key is refused while Redis cannot tell whether the key is used, the rest is kept", async () => {
+  test("rejects only the keyed items while Redis is unavailable", async () => {
     const { submit, commit, redis, proposed } = leader();
     redis.down = true;
     const call = submit([submission({ id: A, idempotencyKey: "k" }), submission({ id: B })]);
@@ -300,7 +301,7 @@ describe("a request of several items", () => {
   });
 });
 
-describe("a key whose task has ended in the log", () => {
+describe("a key whose task has finished in the log", () => {
   async function ended() {
     const bench = leader();
     const first = bench.submit([submission({ id: A, idempotencyKey: "k" })]);
@@ -310,7 +311,7 @@ describe("a key whose task has ended in the log", () => {
     return { ...bench, again: () => bench.submit([submission({ id: B, idempotencyKey: "k" })]) };
   }
 
-  test("is not taken for removed before Redis has applied that it was submitted", async () => {
+  test("is not treated as removed before Redis has applied its submission", async () => {
     const { redis, again } = await ended();
     redis.onReached = () => {
       redis.task = { ...taskFromLog(taskDefinition(A), undefined, NOW_MS) };
@@ -320,13 +321,13 @@ describe("a key whose task has ended in the log", () => {
     expect(await again()).toEqual([`known ${A}`]);
   });
 
-  test("is gone where Redis has applied all of that and does not have it", async () => {
+  test("is gone if Redis has caught up and does not have the task", async () => {
     const { again } = await ended();
 
     expect(await again()).toEqual(["refused gone"]);
   });
 
-  test("cannot be told while Redis does not get there", async () => {
+  test("returns redis_unavailable if Redis does not catch up", async () => {
     const { redis, again } = await ended();
     redis.onReached = () => false;
 

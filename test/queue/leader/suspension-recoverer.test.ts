@@ -1,4 +1,4 @@
-// Which suspended tasks are woken when their worker goes away.
+// Tests which suspended tasks are woken when their worker is lost.
 import { setImmediate as turn } from "node:timers/promises";
 import { beforeEach, expect, test } from "vitest";
 import { wakeEventOf } from "../../../src/contract/input/request-limits.js";
@@ -84,7 +84,7 @@ function suspend(taskId: string, fence = assign(taskId)): void {
   });
 }
 
-/** Returns the tasks that a sweep wakes after this time. */
+/** Advances time, sweeps, and returns the tasks that were woken. */
 async function sweepAfter(ms: number): Promise<string[]> {
   nowMs += ms;
   recoverer.sweep();

@@ -1,4 +1,4 @@
-// The leader's side of start permits, and ordered keys whose handlers outlive their attempts.
+// Tests the leader's side of start permits, and ordered keys whose handlers outlive their attempts.
 import { ulid } from "ulid";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { KEY_HOLD_MS, MAX_PERMIT_MS, PERMIT_MS } from "../../../src/contract/worker-protocol.js";
@@ -45,7 +45,7 @@ async function pause(queue: string): Promise<{ isComplete: boolean }> {
   return state;
 }
 
-test("a recall keeps the tasks that it does not affect, also under a new leader", async () => {
+test("a recall keeps the tasks that it does not affect, even under a new leader", async () => {
   const [, cancelled, kept] = [await submit("a"), await submit("b"), await submit("b")];
   const keptIds = (confirmed = 0) =>
     mesh.leader.recall.terms("n1", PERMIT_MS, confirmed).permit?.keptTaskIds;

@@ -1,4 +1,4 @@
-// Which nodes the leader may give work to.
+// Tests which nodes the leader may assign work to.
 import { describe, expect, test } from "vitest";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
 
@@ -33,8 +33,8 @@ function freeSlots(directory: WorkerDirectory): number {
   return opening?.freeSlots ?? 0;
 }
 
-describe("how a node was lost", () => {
-  test("a stream that stands says that its process lives; anything else does not", () => {
+describe("the kind of a node's loss", () => {
+  test("is lapsed while its stream is open, and otherwise gone", () => {
     const directory = new WorkerDirectory(LEASE_MS, 0, 0);
     expect(directory.lossOf("n1")).toBe("gone");
 
@@ -46,8 +46,8 @@ describe("how a node was lost", () => {
   });
 });
 
-describe("a node whose stream stands but that has fallen silent", () => {
-  test("gets no work from the moment its tasks may be given away until it asks for a lease", () => {
+describe("a silent node with an open stream", () => {
+  test("gets no work after its lease expires, until it is granted a new one", () => {
     const directory = new WorkerDirectory(LEASE_MS, 0, 0);
     const worker = directory.attach(hello, 0, 0);
     directory.granted(worker.id, 0);

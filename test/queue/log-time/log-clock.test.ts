@@ -1,4 +1,4 @@
-// Log time under clocks that jump, stand, sleep, and contradict one another.
+// Tests log time with clocks that jump, stop, sleep and disagree.
 import fc from "fast-check";
 import { beforeEach, describe, expect, test } from "vitest";
 import {
@@ -18,7 +18,7 @@ const DAY = 86_400 * SECOND;
 let clocks: FakeClocks;
 let told: ClockEvent[];
 let voters: string[];
-/** How far the clocks of the other voters are ahead of real time. */
+/** How far each other voter's clock is ahead of real time. */
 let others: Map<string, number>;
 let realMs: number;
 let clock: LogClock;
@@ -37,7 +37,7 @@ beforeEach(() => {
   });
 });
 
-/** With other voters, whose clocks are right at first. */
+/** Adds other voters, whose clocks are initially correct. */
 function among(...ids: readonly string[]): void {
   voters = ["n1", ...ids];
   others = new Map(ids.map((id) => [id, 0]));
@@ -50,7 +50,7 @@ function hearOthers(): void {
   }
 }
 
-/** Time passes, and the others are heard of; what log time was, and how long it took. */
+/** Advances time while receiving the other voters' readings, and returns log time. */
 function pass(ms: number, stepMs = 100): number {
   for (let leftMs = ms; leftMs > 0; leftMs -= stepMs) {
     clocks.pass(Math.min(stepMs, leftMs));
@@ -61,7 +61,7 @@ function pass(ms: number, stepMs = 100): number {
   return clock.now();
 }
 
-/** Leads from the last stamp on, which is as old as it says. */
+/** Becomes the leader, with the log's last timestamp `stampAgeMs` old, and returns log time. */
 function lead(stampAgeMs = 0): number {
   clock.applied(realMs - stampAgeMs);
   clock.begin();
@@ -75,7 +75,7 @@ const reasons = (): string[] => {
 };
 
 describe("log time", () => {
-  test("is real time where the clocks are right", () => {
+  test("equals real time if the clocks are correct", () => {
     among("n2", "n3");
     lead();
 
@@ -84,7 +84,7 @@ describe("log time", () => {
     expect(reasons()).toEqual([]);
   });
 
-  test("follows at once, before anything is stamped, where the mesh was off for a year", () => {
+  test("catches up before the first timestamp if the mesh was down for a year", () => {
     among("n2", "n3");
 
     expect(lead(365 * DAY)).toBe(NOW_MS);
@@ -92,7 +92,7 @@ describe("log time", () => {
     expect(reasons()).toEqual([]);
   });
 
-  test("of a new mesh begins with the time of a majority's clocks, or with its own", () => {
+  test("of a new mesh starts from the majority's clocks, or from the node's own", () => {
     clock.begin();
     expect(clock.now()).toBe(NOW_MS);
 
@@ -103,11 +103,11 @@ describe("log time", () => {
     expect(clock.now()).toBe(NOW_MS);
   });
 
-  test("follows its own clock at once where the only voter was off for a year", () => {
+  test("follows the node's clock immediately if the only voter was down for a year", () => {
     expect(lead(365 * DAY)).toBe(NOW_MS);
   });
 
-  test("goes on from the last stamp where no majority's clocks are known, and joins them later", () => {
+  test("continues from the last timestamp until a majority's clocks are known", () => {
     voters = ["n1", "n2", "n3"];
     expect(lead(DAY)).toBe(NOW_MS - DAY);
     expect(pass(5 * SECOND)).toBe(NOW_MS - DAY + 5 * SECOND);
@@ -117,20 +117,20 @@ describe("log time", () => {
     expect(pass(SECOND)).toBe(NOW_MS + 6 * SECOND);
   });
 
-  test("of a node that has read no stamp yet, and does not lead, is what its own clock shows", () => {
+  test("on a non-leader that has seen no timestamp is its own clock", () => {
     clocks.pass(SECOND);
 
     expect(clock.now()).toBe(NOW_MS + SECOND);
   });
 
-  test("counts on from the newest stamp while another node leads", () => {
+  test("advances from the newest timestamp while another node leads", () => {
     clock.applied(NOW_MS);
     pass(5 * SECOND);
 
     expect(clock.now()).toBe(NOW_MS + 5 * SECOND);
   });
 
-  test("is drawn forward by a quarter at most where it lies behind a little", () => {
+  test("runs at most 25% faster to close a small gap", () => {
     among("n2", "n3");
     lead();
     clocks.set(10 * SECOND);
@@ -144,7 +144,7 @@ describe("log time", () => {
 
 describe("a leader whose clock is wrong", () => {
   test.each([400 * DAY, -400 * DAY, -MINUTE, MINUTE])(
-    "by %i ms for six seconds stamps by the others' clocks",
+    "by %i ms for six seconds uses the other clocks",
     (byMs) => {
       among("n2", "n3");
       lead();
@@ -156,7 +156,7 @@ describe("a leader whose clock is wrong", () => {
     },
   );
 
-  test("is told of while it is wrong, and once", () => {
+  test("is reported once, and for as long as it is wrong", () => {
     among("n2", "n3");
     lead();
     clocks.set(400 * DAY);
@@ -174,7 +174,7 @@ describe("a leader whose clock is wrong", () => {
     expect(kinds()).toEqual(["astray", "right-again"]);
   });
 
-  test("when it is elected stamps by the others' clocks, too", () => {
+  test("at its election also uses the other clocks", () => {
     clocks.set(400 * DAY);
     among("n2", "n3");
 
@@ -182,7 +182,7 @@ describe("a leader whose clock is wrong", () => {
     expect(reasons()).toEqual([expect.stringContaining("node n1 is 400 days ahead")]);
   });
 
-  test("among two changes nothing: nobody knows which of the clocks is right", () => {
+  test("has no effect with two voters, because either clock could be right", () => {
     among("n2");
     lead();
     clocks.set(400 * DAY);
@@ -192,7 +192,7 @@ describe("a leader whose clock is wrong", () => {
     expect(pass(5 * MINUTE)).toBe(NOW_MS + 10 * MINUTE);
   });
 
-  test("among five with two others that are wrong stamps by the right ones", () => {
+  test("uses the correct clocks if two of five are wrong", () => {
     among("n2", "n3", "n4", "n5");
     others.set("n2", 400 * DAY);
     others.set("n3", -DAY);
@@ -203,14 +203,14 @@ describe("a leader whose clock is wrong", () => {
   });
 });
 
-describe("a jump that a majority's clocks show", () => {
+describe("a jump in a majority's clocks", () => {
   const setAll = (byMs: number): void => {
     clocks.set(byMs);
     realMs += byMs;
     hearOthers();
   };
 
-  test("is not followed where it lasts for six seconds", () => {
+  test("is ignored if it lasts only six seconds", () => {
     among("n2", "n3");
     lead();
     setAll(400 * DAY);
@@ -225,7 +225,7 @@ describe("a jump that a majority's clocks show", () => {
     expect(reasons()).toEqual([]);
   });
 
-  test("is followed once it has held for ten seconds", () => {
+  test("is followed once it has lasted ten seconds", () => {
     among("n2", "n3");
     lead();
     setAll(400 * DAY);
@@ -235,7 +235,7 @@ describe("a jump that a majority's clocks show", () => {
     expect(clock.state()?.refusedJumps).toBe(1);
   });
 
-  test("back slows log time down, and never holds it up", () => {
+  test("backwards slows log time but never stops it", () => {
     among("n2", "n3");
     lead();
     setAll(-MINUTE);
@@ -246,8 +246,8 @@ describe("a jump that a majority's clocks show", () => {
   });
 });
 
-describe("the clock of a voter that is alone", () => {
-  test("is not followed where it is ahead for six seconds", () => {
+describe("a single voter's clock", () => {
+  test("is ignored if it is ahead for only six seconds", () => {
     lead();
     clocks.set(400 * DAY);
     pass(6 * SECOND);
@@ -257,7 +257,7 @@ describe("the clock of a voter that is alone", () => {
     expect(kinds()).toEqual(["refused"]);
   });
 
-  test("is followed once it has held for a minute", () => {
+  test("is followed once a jump has lasted a minute", () => {
     lead();
     clocks.set(DAY);
 
@@ -267,7 +267,7 @@ describe("the clock of a voter that is alone", () => {
     expect(kinds()).toEqual(["refused", "followed"]);
   });
 
-  test("is not believed anew where it leads anew", () => {
+  test("is not trusted just because the node is re-elected", () => {
     lead();
     clocks.set(400 * DAY);
     pass(SECOND);
@@ -278,8 +278,8 @@ describe("the clock of a voter that is alone", () => {
   });
 });
 
-describe("log time that lies 400 days ahead, as an earlier version left it", () => {
-  test("goes on, slower, and says how far it is", () => {
+describe("log time that an earlier version left 400 days ahead", () => {
+  test("runs slower and reports the offset", () => {
     among("n2", "n3");
     const fromMs = lead(-400 * DAY);
     expect(fromMs).toBe(NOW_MS + 400 * DAY);
@@ -293,8 +293,8 @@ describe("log time that lies 400 days ahead, as an earlier version left it", () 
   });
 });
 
-describe("a machine that sleeps", () => {
-  test("all of them: log time is there ten seconds after they woke", () => {
+describe("after a machine sleeps", () => {
+  test("log time catches up ten seconds after all voters wake", () => {
     among("n2", "n3");
     lead();
     clocks.sleep(8 * 3_600 * SECOND);
@@ -305,7 +305,7 @@ describe("a machine that sleeps", () => {
     expect(clock.now()).toBe(realMs);
   });
 
-  test("alone: log time is there a minute after it woke", () => {
+  test("log time catches up a minute after a single voter wakes", () => {
     lead();
     clocks.sleep(DAY);
     realMs += DAY;
@@ -313,7 +313,7 @@ describe("a machine that sleeps", () => {
     expect(pass(2 * MINUTE)).toBe(realMs);
   });
 
-  test("for a short while: log time is drawn nearer", () => {
+  test("log time closes a short gap gradually", () => {
     lead();
     clocks.sleep(20 * SECOND);
     realMs += 20 * SECOND;
@@ -323,7 +323,7 @@ describe("a machine that sleeps", () => {
   });
 });
 
-test("log time never goes back, never stands, and never runs ahead unless the clocks say so for long", () => {
+test("log time never goes back or stops, and stays near real time while one clock is wrong", () => {
   const change = fc.record({
     node: fc.constantFrom("n1", "n2", "n3"),
     byMs: fc.constantFrom(400 * DAY, -400 * DAY, -MINUTE, 30 * SECOND, 5, -5, 2 * MINUTE),

@@ -1,16 +1,16 @@
-// What is made of the clocks of other nodes.
+// Tests the estimates of other nodes' clocks.
 import { describe, expect, test } from "vitest";
 import { middleOfMajority, PeerClocks } from "../../../src/queue/log-time/real-time.js";
 
 describe("a peer's clock", () => {
-  test("is known by the time at which its reading was on its way back for half of the round trip", () => {
+  test("is estimated assuming that its reading is half a round trip old", () => {
     const peers = new PeerClocks();
     peers.note("n2", { wallMs: 50_000, roundTripMs: 200 }, 1_100);
 
     expect(peers.offsetMs("n2", 2_000)).toBe(49_000);
   });
 
-  test("is not known any more once it was not heard of for long", () => {
+  test("becomes unknown after a long silence", () => {
     const peers = new PeerClocks();
     peers.note("n2", { wallMs: 50_000, roundTripMs: 0 }, 1_000);
 
@@ -18,7 +18,7 @@ describe("a peer's clock", () => {
     expect(peers.offsetMs("n2", 16_001)).toBeUndefined();
   });
 
-  test("is not told worse by a reading that took longer, unless that contradicts it", () => {
+  test("ignores a slower reading, unless that contradicts the estimate", () => {
     const peers = new PeerClocks();
     peers.note("n2", { wallMs: 50_000, roundTripMs: 2 }, 1_001);
     peers.note("n2", { wallMs: 50_100, roundTripMs: 1_000 }, 2_000);
@@ -34,7 +34,7 @@ describe("a peer's clock", () => {
     [NaN, 50_000],
     [1, NaN],
   ])(
-    "is not known by a reading with a round trip of %d ms that shows %d",
+    "ignores a reading with a round trip of %d ms and a time of %d",
     (roundTripMs, wallMs) => {
       const peers = new PeerClocks();
       peers.note("n2", { wallMs, roundTripMs }, 1_000);
@@ -44,7 +44,7 @@ describe("a peer's clock", () => {
   );
 });
 
-describe("the middle of a majority's clocks", () => {
+describe("the median of a majority's clocks", () => {
   test.each([
     [[5], 1, [5, 5]],
     [[5], 2, undefined],

@@ -1,4 +1,5 @@
-// The leader's head of the backlog: nothing in it twice, nothing forgotten between memory and Redis.
+// Tests the leader's in-memory head of the backlog. No task may be duplicated, or lost between memory and
+// Redis.
 import { describe, expect, test } from "vitest";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import { NOW_MS, pendingTask } from "../../support/queue-fixtures.js";
@@ -15,7 +16,7 @@ function drain(pending: PendingSet): string[] {
 }
 
 describe("pending tasks", () => {
-  test("run by priority, inside a priority in the order of submission, across queues", () => {
+  test("run by priority and then in submission order, across queues", () => {
     const pending = new PendingSet();
     pending.add(pendingTask("low", 1, { priority: 0 }), 1);
     pending.add(pendingTask("second", 2, { queue: "b" }), 2);
@@ -26,7 +27,7 @@ describe("pending tasks", () => {
     expect(drain(pending)).toEqual(["high", "first", "second", "third", "low"]);
   });
 
-  test("one that nobody can run does not stand in the way of others of its queue", () => {
+  test("one that no worker can run does not block others in its queue", () => {
     const pending = new PendingSet();
     pending.add(pendingTask("gpu", 1, { requires: ["gpu"] }), 1);
     pending.add(pendingTask("plain", 2), 2);
@@ -34,7 +35,7 @@ describe("pending tasks", () => {
     expect(pending.turn(NOW_MS).take(({ requires }) => requires.length === 0)?.id).toBe("plain");
   });
 
-  test("labels and types that only look alike when joined are kept apart", () => {
+  test("labels and types that are equal only when joined stay distinct", () => {
     const pending = new PendingSet();
     pending.add(pendingTask("two labels", 1, { requires: ["x", "y"] }), 1);
     pending.add(pendingTask("one odd label", 2, { requires: ["x\ny"] }), 2);
@@ -49,7 +50,7 @@ describe("pending tasks", () => {
     expect(asked).toEqual(['["process","x","y"]', '["process","x\\ny"]', '["process\\nx\\ny"]']);
   });
 
-  test("a task that is added again under another place is still handed out once", () => {
+  test("a task that is added again at another position is returned only once", () => {
     const pending = new PendingSet();
     pending.add(pendingTask("a", 1), 1);
     pending.add(pendingTask("a", 5), 5);
@@ -57,7 +58,7 @@ describe("pending tasks", () => {
     expect(drain(pending)).toEqual(["a"]);
   });
 
-  test("queues that are empty leave nothing behind, however many names there were", () => {
+  test("empty queues leave no state behind, however many there were", () => {
     const pending = new PendingSet();
     for (let index = 1; index <= 5_000; index += 1) {
       pending.add(pendingTask(`t${index}`, index, { queue: `q${index}` }), index);

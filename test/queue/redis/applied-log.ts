@@ -1,4 +1,4 @@
-// A log for tests: builds entries with the next index and applies each to Redis as it is appended.
+// A test log that builds each entry with the next index and applies it to Redis on append.
 import type { Redis } from "ioredis";
 import type { Command, ExpireRule, Finish } from "../../../src/gen/mesh/v1/command.js";
 import {
@@ -16,7 +16,7 @@ import { TaskReader } from "../../../src/queue/redis/reader.js";
 
 export type Kind = NonNullable<Command["kind"]>;
 
-/** The clock of test logs where a test names none. */
+/** The default timestamp of test entries. */
 export const AT_MS = 1_750_000_000_000;
 
 export class AppliedLog {
@@ -36,7 +36,10 @@ export class AppliedLog {
     return this.entries.at(-1)?.index ?? 0;
   }
 
-  /** Appends one entry with these commands and applies it; its outcome, empty if it told nothing. */
+  /**
+   * Appends and applies one entry with these commands. Returns its outcome, which is empty if the script
+   * reported nothing.
+   */
   async append(kinds: Kind | readonly Kind[], atMs = AT_MS): Promise<ApplyOutcome> {
     const list = Array.isArray(kinds) ? (kinds as readonly Kind[]) : [kinds as Kind];
     const made = entry(this.lastIndex + 1, list, atMs);
@@ -155,7 +158,7 @@ export function retry(...taskIds: readonly string[]): Kind {
   return { $case: "retry", value: { taskIds: [...taskIds], onlyDead: false } };
 }
 
-/** A call of a client that asks for the command. */
+/** Wraps the command in a client operation. */
 export function operate(id: string, expiresAtMs: number, kind: Kind): Kind {
   const operation = { id, expiresAtMs, fingerprint: "" };
   return { $case: "operate", value: { operation, command: { kind }, note: Buffer.alloc(0) } };

@@ -1,4 +1,4 @@
-// The applied index, submission with its idempotency keys, and assignment.
+// Tests the applied index, submissions, idempotency keys and assignments.
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
@@ -28,7 +28,7 @@ withFreshRedis((freshRedis, freshLog) => {
 const task = (id: string) => taskOf(log, id);
 
 describe("the applied index", () => {
-  it("moves with each batch, also over entries without commands", async () => {
+  it("advances with each batch, including entries without commands", async () => {
     await log.append(submit("a"));
     await log.applier.apply([
       { index: 2, term: 1, batch: undefined },
@@ -45,7 +45,7 @@ describe("the applied index", () => {
   it.each([
     ["a gap", 3],
     ["a repeat", 1],
-  ])("refuses %s and changes nothing", async (_name, index) => {
+  ])("rejects %s and changes nothing", async (_name, index) => {
     await log.append(submit("a"));
     const before = await redis.keys("*");
     const refused = log.applier.apply([entry(index, [submit("b")])]);
@@ -54,12 +54,12 @@ describe("the applied index", () => {
     expect((await redis.keys("*")).sort()).toEqual(before.sort());
   });
 
-  it("refuses entries that leave a gap among themselves", async () => {
+  it("rejects non-contiguous entries", async () => {
     const entries = [entry(1, []), entry(3, [])];
     await expect(log.applier.apply(entries)).rejects.toThrow("contiguous");
   });
 
-  it("takes few calls for many entries that may promote, and promote little", async () => {
+  it("needs few script calls for many entries whose promote commands do little", async () => {
     await log.append(submit("a"));
     await redis.config("RESETSTAT");
     const entries = Array.from({ length: 64 }, (_, n) =>
@@ -72,8 +72,8 @@ describe("the applied index", () => {
     expect(Number(calls)).toBeLessThanOrEqual(8);
   });
 
-  it("tells what was applied before a later call of the same batch is refused", async () => {
-    // Given two calls' worth of entries, and a rival that applies one in between
+  it("reports the outcomes so far if a later call of the batch is rejected", async () => {
+    // The entries need two calls, and a rival applies one in between.
     const ids = Array.from({ length: 1_024 }, (_, i) => `t${i}`);
     const first = entry(1, [submit(...ids, "t0")]);
     const second = entry(2, [submit("b")]);
@@ -81,7 +81,7 @@ describe("the applied index", () => {
     racing.catch(() => undefined);
     const rival = new AppliedLog(redis, "test").applier;
     await expect.poll(() => rival.appliedIndex()).toBeGreaterThan(0);
-    // When the rival loses the race nothing is refused, when it wins the outcomes so far are kept
+    // If the rival loses the race, nothing is rejected. If it wins, the earlier outcomes are kept.
     await rival.apply([second]).catch(() => undefined);
     const outcomes = await racing.catch((error: unknown) =>
       error instanceof AppliedIndexMismatch ? error.outcomes : [],
@@ -92,7 +92,7 @@ describe("the applied index", () => {
 });
 
 describe("submit", () => {
-  it("makes a task pending that may run at once", async () => {
+  it("makes a task pending if it is due", async () => {
     const given = definition("a", { traceparent: "00-1" });
     await log.append(submit(given));
     const { traceparent, deadlineMs, ...shown } = given;
@@ -115,13 +115,13 @@ describe("submit", () => {
     expect((await log.reader.getDefinitions(["a", "x"])).get("a")).toEqual(given);
   });
 
-  it("schedules a task whose time is to come", async () => {
+  it("schedules a task with a future run time", async () => {
     await log.append(submit(definition("later", { runAtMs: AT_MS + 1 })));
     expect((await task("later")).status).toBe(TaskStatus.SCHEDULED);
     expect(await log.reader.nextScheduledAtMs()).toBe(AT_MS + 1);
   });
 
-  it("keeps large data and text of any script whole", async () => {
+  it("preserves large data and non-ASCII text", async () => {
     const data = JSON.stringify("héllo 💡 ".repeat(20_000));
     await log.append(submit(definition("aufgabe-ä💡", { data, queue: "späße:1" })));
     expect(await task("aufgabe-ä💡")).toMatchObject({ data, queue: "späße:1" });
@@ -130,13 +130,13 @@ describe("submit", () => {
     ]);
   });
 
-  it("keeps its state readable whatever the length of a queue's name", async () => {
+  it("keeps the state readable with a very long queue name", async () => {
     const queue = "q".repeat(70_000);
     await log.append([submit(definition("a", { queue })), assign(["a"])]);
     expect(await task("a")).toMatchObject({ queue, status: TaskStatus.RUNNING });
   });
 
-  it("leaves a known id alone and reports it, in the same entry too", async () => {
+  it("reports a duplicate id without changing the task, even within one entry", async () => {
     await log.append(submit("a"));
     const outcome = await log.append(submit(definition("a", { data: "2" }), "b", "b"));
     expect(outcome.duplicates).toEqual([
@@ -146,7 +146,7 @@ describe("submit", () => {
     expect((await task("a")).data).toBe('"Hello World"');
   });
 
-  it("numbers tasks by entry and position, through all submissions of an entry", async () => {
+  it("numbers tasks by entry and position, across all submissions in an entry", async () => {
     await log.append([submit("a", "b"), submit("c")]);
     const head = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 9 });
     expect(head.map(({ id, sequence }) => [id, sequence])).toEqual([
@@ -169,7 +169,7 @@ describe("submit", () => {
     expect(head.map(({ id, sequence }) => [id, sequence])).toEqual([["b", taskSequence(index, 1)]]);
   });
 
-  it("takes the most tasks that an entry may hold", async () => {
+  it("accepts the maximum number of tasks per entry", async () => {
     const ids = Array.from({ length: MAX_TASKS_PER_ENTRY }, (_, i) => `t${i}`);
     await log.append(submit(...ids));
     expect((await log.reader.counts()).pending).toBe(MAX_TASKS_PER_ENTRY);
@@ -179,7 +179,7 @@ describe("submit", () => {
 describe("an idempotency key", () => {
   const keyed = (id: string) => definition(id, { idempotencyKey: "order-1" });
 
-  it("stands for its first task within the window", async () => {
+  it("maps to its first task within the window", async () => {
     await log.append(submit(keyed("a")));
     const outcome = await log.append(submit(keyed("b")), AT_MS + IDEMPOTENCY_WINDOW_MS - 1);
     expect(outcome.duplicates).toEqual([{ id: "b", existingId: "a" }]);
@@ -189,7 +189,7 @@ describe("an idempotency key", () => {
     );
   });
 
-  it("is free again after the window", async () => {
+  it("can be reused after the window", async () => {
     await log.append(submit(keyed("a")));
     const later = AT_MS + IDEMPOTENCY_WINDOW_MS;
     expect(await log.reader.idempotent(["order-1"], later)).toEqual(new Map());
@@ -198,7 +198,7 @@ describe("an idempotency key", () => {
     expect(await log.reader.idempotent(["order-1"], later)).toEqual(new Map([["order-1", "b"]]));
   });
 
-  it("is removed when it is over and others come", async () => {
+  it("is removed after it expires, when other keys are added", async () => {
     const others = ["k1", "k2", "k3"].map((key) => definition(key, { idempotencyKey: key }));
     await log.append(submit(...others));
     await log.append(submit(keyed("a"), definition("b", { idempotencyKey: "k" })), AT_MS * 2);
@@ -209,7 +209,7 @@ describe("an idempotency key", () => {
 });
 
 describe("assign", () => {
-  it("makes pending tasks run with the entry's index as their fence", async () => {
+  it("makes pending tasks running, with the entry's index as their fence", async () => {
     await log.append(submit("a", "b"));
     const outcome = await log.append(assign(["a", "b"]), AT_MS + 5);
     expect(outcome.contradictions).toEqual([]);
@@ -223,13 +223,13 @@ describe("assign", () => {
     expect(await log.reader.pendingQueues()).toEqual([]);
   });
 
-  it("works in the entry that submits", async () => {
+  it("works in the same entry as the submission", async () => {
     await log.append([submit("a"), assign(["a"])]);
     expect((await task("a")).status).toBe(TaskStatus.RUNNING);
     expect(await log.reader.counts()).toMatchObject({ pending: 0, running: 1 });
   });
 
-  it("takes a scheduled task that is due, and no other", async () => {
+  it("accepts a scheduled task only if it is due", async () => {
     await log.append(submit(definition("due", { runAtMs: AT_MS + 10 })));
     const early = await log.append(assign(["due"]), AT_MS + 9);
     expect(early.contradictions).toEqual([{ id: "due", reason: "not-due" }]);

@@ -1,4 +1,4 @@
-// The audit of Redis: silent where all is well, and not where something was tampered with.
+// Tests that the Redis audit reports nothing for valid state and detects tampering.
 import fc from "fast-check";
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
@@ -31,7 +31,7 @@ const keys = new RedisKeys("test");
 async function audit(): Promise<{ found: string[]; tasks: number; running: readonly StoredRun[] }> {
   const findings: AuditFinding[] = [];
   const onFinding = (finding: AuditFinding): unknown => findings.push(finding);
-  // So few at a time that much changes in between.
+  // Count one task per step, so that much can change between steps.
   const walk = new RedisAudit({ redis, keys, onFinding, countedPerStep: 1 });
   const { signal } = new AbortController();
   const seen = await walk.walk(signal);
@@ -41,7 +41,7 @@ async function audit(): Promise<{ found: string[]; tasks: number; running: reado
 
 const LARGE = JSON.stringify("x".repeat(2_000));
 
-/** A task in every state: p pending, s scheduled, r running, c completed, d dead, x cancelled. */
+/** Creates a task in each state: p pending, s scheduled, r running, c completed, d dead, x cancelled. */
 const oneOfEach = (): Promise<unknown> =>
   log.append([
     submit("p", definition("s", { runAtMs: AT_MS + 1_000 }), "r", "c", "d", "x"),
@@ -51,7 +51,7 @@ const oneOfEach = (): Promise<unknown> =>
   ]);
 
 describe("the audit", () => {
-  it("looks at no Redis that lacks what it is held against", async () => {
+  it("rejects a Redis that is behind the required index", async () => {
     await oneOfEach();
     const walkOf = (shows: number) =>
       new RedisAudit({ redis, keys, shows, onFinding: () => undefined }).walk(
@@ -61,7 +61,7 @@ describe("the audit", () => {
     await expect(walkOf(2)).rejects.toThrow(RedisBehind);
   });
 
-  it("finds nothing in what any log has made, and sees what runs", async () => {
+  it("finds nothing after any log, and lists the running tasks", async () => {
     await fc.assert(
       fc.asyncProperty(randomLog, async (entries) => {
         await redis.flushall();
@@ -81,7 +81,7 @@ describe("the audit", () => {
     });
   });
 
-  it("finds no wrong count while a log goes on", { timeout: 60_000 }, async () => {
+  it("finds no wrong count while entries are being applied", { timeout: 60_000 }, async () => {
     await fc.assert(
       fc.asyncProperty(randomLog, fc.nat(), async (entries, at) => {
         await redis.flushall();
@@ -93,7 +93,7 @@ describe("the audit", () => {
         const onFinding = (finding: AuditFinding): unknown => found.push(finding);
         const walk = new RedisAudit({ redis, keys, onFinding, countedPerStep: 1 });
         const counted = walk.counts(new AbortController().signal);
-        // Each call has its turn between two steps of the count.
+        // Each call runs between two steps of the count.
         for (const entry of entries.slice(start)) await fresh.applier.apply([entry]);
         await counted;
 
@@ -106,7 +106,7 @@ describe("the audit", () => {
     );
   });
 
-  it("counts anew where what it counted is lost, and says so where it is lost again", async () => {
+  it("restarts a count whose progress is lost, and fails if that keeps happening", async () => {
     await oneOfEach();
     const countLosing = async (losses: number): Promise<void> => {
       const client = redis.duplicate();
@@ -114,7 +114,7 @@ describe("the audit", () => {
       Object.assign(client, {
         callBuffer: async (command: string, ...args: string[]) => {
           const reply = await call(command, ...args);
-          // Of a step of the count: nothing of it is left.
+          // After a counting step, delete its progress.
           if (Array.isArray(reply) && losses-- > 0) await redis.del(`${keys.prefix}counting`);
           return reply;
         },
@@ -127,7 +127,7 @@ describe("the audit", () => {
     await expect(countLosing(9)).rejects.toThrow(CountingLost);
   });
 
-  it("takes a mesh's name for what it is, not for a pattern", async () => {
+  it("treats a mesh name literally, not as a pattern", async () => {
     const odd = new RedisKeys("a[b]*");
     await redis.set(odd.task("t"), "no state of ours");
     const other = new RedisAudit({ redis, keys: new RedisKeys("ab"), onFinding: () => undefined });

@@ -1,4 +1,4 @@
-// The indexes through which the scheduler reads the backlog.
+// Tests the indexes through which the scheduler reads the backlog.
 import type { Redis } from "ioredis";
 import { expect, test } from "vitest";
 import { lineName } from "../../../src/queue/task/backlog-query.js";
@@ -35,7 +35,7 @@ test("lists each line once, whatever the definitions contain", async () => {
   const tasks = [
     definition("a", { requires: [], priority: 0 }),
     definition("b", { requires: [], data: JSON.stringify("é".repeat(400)) }),
-    definition("c", { timeoutMs: 362 }), // encoded like the tag of the concurrency key
+    definition("c", { timeoutMs: 362 }), // 362 encodes to the same bytes as the concurrency key's tag.
     definition("d", { requires: ["gpu", "ü".repeat(100)] }),
     definition("e", {
       type: "process:2",

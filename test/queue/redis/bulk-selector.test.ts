@@ -1,4 +1,4 @@
-// The order of the pages of a bulk action, and what its cursor pins.
+// Tests the page order of a bulk action, and what its cursor pins.
 import { afterEach, expect, it } from "vitest";
 import {
   AttemptOutcome,
@@ -124,7 +124,7 @@ it("cancels the running task of a key after an older one that was retried", asyn
   expect(await applied(query("cancel"))).toBe("last retried running");
 });
 
-it("cancels the waiters of a descendant before the task that takes it along", async () => {
+it("cancels a descendant's waiters before the ancestor that cancels it", async () => {
   await submitAll({ adopter: {}, root: {}, child: { ...childOf("root"), type: "other" } });
   await submitAll({ waiter: { ...after("child"), ...childOf("adopter"), type: "other" } });
   await awaitChildren("adopter");

@@ -1,4 +1,4 @@
-// Redis stopped, frozen, restarted and flushed: calls fail fast, and all heals by itself.
+// Tests a Redis that is stopped, frozen, restarted or flushed. Calls must fail fast and recover automatically.
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { AppliedIndexWatch } from "../../../src/queue/redis/apply/applied-watch.js";
 import { RedisConnection } from "../../../src/platform/redis/connection.js";
@@ -8,7 +8,7 @@ import { waitFor } from "../../support/wait-for.js";
 import { AppliedLog, entry, submit } from "./applied-log.js";
 
 const WAIT = { timeout: 20_000 };
-/** Longer than any test waits: whoever waits this long waits for good. */
+/** Longer than any test runs, so effectively no timeout. */
 const FOREVER_MS = 60_000;
 
 async function connected(one: RedisConnection): Promise<void> {
@@ -35,7 +35,7 @@ afterEach(async () => {
 });
 
 describe("a connection", () => {
-  it("fails calls at once while Redis is down, and serves again after its restart", async () => {
+  it("fails calls immediately while Redis is down, and recovers after its restart", async () => {
     await log.append(submit("a"));
     await server.kill();
     await expect.poll(() => connection.state.connected, WAIT).toBe(false);
@@ -52,7 +52,7 @@ describe("a connection", () => {
     expect(await log.reader.appliedIndex()).toBe(2);
   });
 
-  it("fails calls that a frozen Redis does not answer, and queues none of them", async () => {
+  it("fails calls to a frozen Redis without queueing them", async () => {
     server.freeze();
     await expect(log.reader.appliedIndex()).rejects.toThrow(RedisUnavailable);
     await expect.poll(() => connection.state.connected, WAIT).toBe(false);
@@ -65,7 +65,7 @@ describe("a connection", () => {
     expect(await log.reader.appliedIndex()).toBe(0);
   });
 
-  it("keeps the cause of a failure and not the command with its data", async () => {
+  it("keeps an error's cause but not the command and its data", async () => {
     server.freeze();
     const error = await log.append(submit("secret")).catch((caught: unknown) => caught);
     expect(error).toBeInstanceOf(RedisUnavailable);
@@ -74,7 +74,7 @@ describe("a connection", () => {
     expect(cause).not.toHaveProperty("command");
   });
 
-  it("sends scripts again that Redis has forgotten", async () => {
+  it("reloads scripts after a SCRIPT FLUSH", async () => {
     await log.append(submit("a"));
     await connection.client.script("FLUSH");
     await log.append(submit("b"));
@@ -83,7 +83,7 @@ describe("a connection", () => {
     expect(head.map(({ id }) => id)).toEqual(["a", "b"]);
   });
 
-  it("brings a wiped Redis back to the truth when the log is applied again", async () => {
+  it("restores a wiped Redis when the log is replayed", async () => {
     await log.append(submit("a"));
     await log.append(submit("b"));
     await server.flush();
@@ -93,7 +93,7 @@ describe("a connection", () => {
   });
 });
 
-describe("the watch of the applied index", () => {
+describe("AppliedIndexWatch", () => {
   let subscriber: RedisConnection;
   let watch: AppliedIndexWatch;
 
@@ -111,7 +111,7 @@ describe("the watch of the applied index", () => {
     subscriber.close();
   });
 
-  it("wakes who waits for an index once it is applied", async () => {
+  it("resolves a wait once its index is applied", async () => {
     const second = watch.waitFor(2, FOREVER_MS);
     await log.append(submit("a"));
     await expect.poll(() => watch.applied, WAIT).toBe(1);
@@ -120,11 +120,11 @@ describe("the watch of the applied index", () => {
     expect(await watch.waitFor(1, 0)).toBe(true);
   });
 
-  it("says false when the time is up", async () => {
+  it("returns false on timeout", async () => {
     expect(await watch.waitFor(5, 10)).toBe(false);
   });
 
-  it("says false as soon as nobody waits any more, before it began, too", async () => {
+  it("returns false if the caller aborts before or during the wait", async () => {
     const caller = new AbortController();
     const waiting = watch.waitFor(5, FOREVER_MS, caller.signal);
     caller.abort();
@@ -132,14 +132,14 @@ describe("the watch of the applied index", () => {
     expect(await watch.waitFor(5, FOREVER_MS, caller.signal)).toBe(false);
   });
 
-  it("reads the index that was applied before it watched", async () => {
+  it("reads an index that was applied before it subscribed", async () => {
     await log.append(submit("a"));
     const late = new AppliedIndexWatch({ reader: connection, subscriber, keys: log.keys });
     expect(await late.waitFor(1, FOREVER_MS)).toBe(true);
     late.close();
   });
 
-  it("stays subscribed while nothing is published for longer than a command may take", async () => {
+  it("stays subscribed while idle for longer than the command timeout", async () => {
     await expect
       .poll(() => connection.client.pubsub("NUMSUB", log.keys.appliedChannel), WAIT)
       .toEqual([log.keys.appliedChannel, 1]);
@@ -151,7 +151,7 @@ describe("the watch of the applied index", () => {
     expect(changes).toEqual([]);
   });
 
-  it("learns after a restart of Redis what it missed", async () => {
+  it("catches up after Redis restarts", async () => {
     await log.append(submit("a"));
     expect(await watch.waitFor(1, FOREVER_MS)).toBe(true);
     const waiting = watch.waitFor(3, FOREVER_MS);
@@ -163,7 +163,7 @@ describe("the watch of the applied index", () => {
     expect(await waiting).toBe(true);
   });
 
-  it("bounds how many wait", async () => {
+  it("limits the number of waiters", async () => {
     const waits = Array.from({ length: 10_000 }, () => watch.waitFor(9, FOREVER_MS));
     await expect(watch.waitFor(9, FOREVER_MS)).rejects.toMatchObject({ code: "overloaded" });
     watch.close();

@@ -1,4 +1,4 @@
-// A dump is the exact state at its index, whatever is applied while it is read.
+// Tests that a dump is the exact state at its index, regardless of entries applied while it is read.
 import fc from "fast-check";
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
@@ -13,7 +13,7 @@ import { type StoredContent, stateOf, withTwoRedis } from "./stored-content.js";
 const two = withTwoRedis();
 const fresh = (which: 0 | 1): ReturnType<typeof two> => two(which);
 
-/** Reads a dump piece by piece; `between` is called before each of them. */
+/** Reads a dump piece by piece, calling `between` before each piece. */
 async function read(dump: RedisDump, between: () => Promise<void>): Promise<StoredContent> {
   const tasks = new Map<string, string>();
   const keys = new Map<string, string>();
@@ -37,7 +37,7 @@ async function leftovers(redis: Redis): Promise<string[]> {
 }
 
 describe("a dump", () => {
-  it("is the state at its index to the byte, whatever is applied while it is read", async () => {
+  it("matches the state at its index byte for byte, despite concurrent entries", async () => {
     const steps = fc.array(fc.nat(6), { minLength: 1, maxLength: 10 });
     await fc.assert(
       fc.asyncProperty(
@@ -82,7 +82,7 @@ describe("a dump", () => {
     );
   });
 
-  it("has each task of a lane as it was, in whatever order they start meanwhile", async () => {
+  it("has each pending task as of its index, in whatever order they start meanwhile", async () => {
     const ids = Array.from({ length: 24 }, (_, i) => `t${i}`);
     const orders = fc.shuffledSubarray(ids, { minLength: 24 });
     await fc.assert(
@@ -120,7 +120,7 @@ describe("a dump", () => {
     expect(Buffer.from(found?.tasks.get("gone") ?? "", "hex").toString()).toContain(data);
   });
 
-  it("needs no room for the completed tasks that retention removes meanwhile", async () => {
+  it("needs no memory for completed tasks that retention removes meanwhile", async () => {
     const { redis, log } = await fresh(0);
     const data = JSON.stringify("large".repeat(1_000));
     await log.append([submit(definition("old", { data }), "new"), assign(["old", "new"])]);
@@ -170,7 +170,7 @@ describe("a dump", () => {
     for (const key of await leftovers(redis)) expect(await redis.pttl(key)).toBeGreaterThan(0);
   });
 
-  it("is lost, and takes no more memory, where more changes meanwhile than Redis keeps", async () => {
+  it("is abandoned and freed if concurrent changes exceed its memory limit", async () => {
     const { redis, log } = await fresh(0);
     const ids = Array.from({ length: 200 }, (_, i) => `t${i}`);
     await log.append(submit(...ids));
@@ -183,7 +183,7 @@ describe("a dump", () => {
   });
 
   it.each(["emptied", "evicted images", "a lost step"] as const)(
-    "is lost where Redis lost a part of it: %s",
+    "fails if Redis lost part of it: %s",
     async (loss) => {
       const { redis, log } = await fresh(0);
       await log.append(submit("a", "b", "c"));

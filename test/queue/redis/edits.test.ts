@@ -1,4 +1,4 @@
-// Debouncing, edits and retention overrides, as the apply script decides them.
+// Tests debouncing, edits and retention overrides in the apply script.
 import { describe, expect, it } from "vitest";
 import type { EditCommand } from "../../../src/gen/mesh/v1/command.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
@@ -31,7 +31,7 @@ const LARGE = JSON.stringify("x".repeat(2_000));
 const task = (id: string) => log.reader.getTask(id);
 
 describe("debounce", () => {
-  /** Returns the ID of the task that the submission became. */
+  /** Submits a debounced task, and returns the ID of the task that it created or merged into. */
   async function update(id: string, data: string, afterMs: number, more = {}) {
     const atMs = AT_MS + afterMs;
     const debounce = { key: "doc", delayMs: 100, maxDelayMs: 250 };

@@ -1,4 +1,4 @@
-// The stream of events: what the apply script notes, read in pages and from its end.
+// Tests the event stream that the apply script writes, read in pages and by tailing it.
 import type { Redis } from "ioredis";
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
@@ -37,7 +37,7 @@ const START: EventPosition = { index: 1, position: 0 };
 const short = ({ index, position, id, status, attempt }: TaskChange): string =>
   `${index}.${position} ${id} ${TaskStatus[status]} ${attempt}`;
 
-/** Everything from a place on, page after page. */
+/** Reads every change from a position onwards, page by page. */
 async function changesFrom(from: EventPosition): Promise<TaskChange[]> {
   const found: TaskChange[] = [];
   for (let next = from; ;) {
@@ -52,8 +52,8 @@ async function changesFrom(from: EventPosition): Promise<TaskChange[]> {
   }
 }
 
-describe("the stream of events", () => {
-  it("has every change of a task once, in the order of the log", async () => {
+describe("the event stream", () => {
+  it("has every task change once, in log order", async () => {
     await log.append(submit("a", "b", definition("later", { runAtMs: AT_MS + 5 })));
     await log.append([assign(["a", "b"], { nodeId: "node-2" })]);
     await log.append([finish(completed("a", 2), failed("b", 2, AT_MS + 50))]);
@@ -80,7 +80,7 @@ describe("the stream of events", () => {
     ]);
   });
 
-  it("tells type, queue, node and time of a change, also where names are long", async () => {
+  it("includes a change's type, queue, node and time, even with long names", async () => {
     const type = "ä".repeat(128);
     await log.append(submit(definition("a", { type, queue: "späße:1" }), "b"), AT_MS);
     await log.append(assign(["a"], { nodeId: "node-2" }), AT_MS + 7);
@@ -94,7 +94,7 @@ describe("the stream of events", () => {
     ]);
   });
 
-  it("tells of an attempt that did not complete how it ended, why, and its number", async () => {
+  it("includes the number, outcome and error of an attempt that did not complete", async () => {
     const [lost, lapsed] = [AttemptOutcome.LOST, AttemptOutcome.LAPSED];
     await log.append(submit("a", "b", "c", "d", "e"));
     await log.append(assign(["a", "b", "c", "d", "e"], { attempt: 2 }));
@@ -118,7 +118,7 @@ describe("the stream of events", () => {
     ]);
   });
 
-  it("tells so of each of many that were lost together", async () => {
+  it("includes those details for each of many attempts that were lost together", async () => {
     const ids = Array.from({ length: 300 }, (_, n) => `t${n}`);
     await log.append([submit(...ids), assign(ids)]);
     await log.append(ids.map((id) => release(id, 1, { cause: "the node is gone" })));
@@ -129,7 +129,7 @@ describe("the stream of events", () => {
     expect(changes.map((change) => change.ended)).toEqual(ids.map(() => ended));
   });
 
-  it("has nothing for what changed nothing", async () => {
+  it("has no record for commands that changed nothing", async () => {
     await log.append(submit("a"));
     await log.append([submit("a"), finish(completed("a", 9)), cancel("absent")]);
     await log.append([]);
@@ -138,7 +138,7 @@ describe("the stream of events", () => {
     expect(await reader.lastIndex()).toBe(1);
   });
 
-  it("can be read from any change on, also inside an entry of many", async () => {
+  it("can be read from any position, even within a large entry", async () => {
     const ids = Array.from({ length: 300 }, (_, n) => `t${n}`);
     await log.append(submit(...ids));
     await log.append(assign(ids));
@@ -149,12 +149,12 @@ describe("the stream of events", () => {
       const rest = await changesFrom({ index: 1, position });
       expect(rest).toEqual(all.slice(position));
     }
-    // Everything of the first entry was seen, in a token that names its last change.
+    // A position just past the first entry's last change.
     expect(await changesFrom({ index: 1, position: 300 })).toEqual(all.slice(300));
     expect(await changesFrom({ index: 3, position: 0 })).toEqual([]);
   });
 
-  it("is bounded, and says from where on it is whole", async () => {
+  it("is bounded, and reports its oldest complete index", async () => {
     const applier = new RedisApplier({ redis, keys: log.keys, maxEventRecords: 100 });
     for (let index = 1; index <= 400; index += 1) {
       await applier.apply([entry(index, [submit(`t${index}`)])]);
@@ -184,7 +184,7 @@ describe("the stream of events", () => {
     expect(await redis.xrange(log.keys.events, "-", "+")).toEqual(records);
   });
 
-  it("takes no record twice where Redis kept it and lost the rest", async () => {
+  it("does not duplicate a record if Redis kept the stream and lost the rest", async () => {
     await log.append(submit("a"));
     const kept = await redis.dumpBuffer(log.keys.events);
     await redis.flushall();
@@ -196,10 +196,10 @@ describe("the stream of events", () => {
     expect((await changesFrom(START)).map(short)).toEqual(["1.0 a PENDING 0", "2.0 a RUNNING 1"]);
   });
 
-  it("is not whole before the point at which it begins anew without the log", async () => {
+  it("reports events from before a snapshot restore as gone", async () => {
     await log.append(submit("a"));
     await redis.flushall();
-    // As a restored snapshot leaves it: the events before are not known.
+    // Simulate a restored snapshot, which has no earlier events.
     await redis.set(log.keys.applied, "10 1");
 
     await expect(reader.read({ index: 5, position: 0 })).rejects.toMatchObject({ oldestIndex: 11 });
@@ -210,9 +210,9 @@ describe("the stream of events", () => {
     ]);
   });
 
-  it("has no gap that a reader would not be told of", async () => {
+  it("reports every gap to the reader", async () => {
     await log.append(submit("a"));
-    // As a restored snapshot leaves it where Redis had lost its last writes alone.
+    // Simulate a snapshot restore after Redis lost only its latest writes.
     await redis.set(log.keys.applied, "10 1");
     await log.applier.apply([entry(11, [submit("b")])]);
 
@@ -249,7 +249,7 @@ describe("the tail of the stream", () => {
   const idsFrom = (tail: EventTail, from: EventPosition) =>
     tail.from(from)?.flatMap(({ changes }) => changes.map(({ id }) => id));
 
-  it("has what is added from its start on, and nothing of before", async () => {
+  it("has only the events added after it started", async () => {
     await log.append(submit("before"));
     const tail = tailOf();
     tail.open();
@@ -264,7 +264,7 @@ describe("the tail of the stream", () => {
     expect(tail.from(START)).toBeUndefined();
   });
 
-  it("wakes who waits for more", async () => {
+  it("wakes a waiting reader", async () => {
     const tail = tailOf();
     tail.open();
     await vi.waitFor(() => expect(tail.from(START)).toEqual([]));
@@ -276,7 +276,7 @@ describe("the tail of the stream", () => {
     expect(idsFrom(tail, START)).toEqual(["a"]);
   });
 
-  it("goes on where it was when Redis was wiped and caught up again", async () => {
+  it("continues from its position after Redis is wiped and catches up", async () => {
     await log.append(submit("a"));
     const tail = tailOf();
     tail.open();

@@ -1,4 +1,4 @@
-// Dependencies and children in the replicated state: retries, retention, snapshots and cost.
+// Tests dependencies and children in the replicated state: retries, retention, snapshots and cost.
 import fc from "fast-check";
 import { expect, it } from "vitest";
 import {
@@ -138,7 +138,7 @@ async function findings({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
   return found;
 }
 
-/** The states of the tasks that `ids` names, and the sets that decide what later entries do. */
+/** Returns the states of the tasks in `ids`, and the sets that determine what later entries do. */
 async function contentOf({ redis, log }: LoggedRedis, ids: string[]): Promise<unknown> {
   const { held, releasing, settling, due, endedDead, endedCancelled } = log.keys;
   const sets = [
@@ -685,7 +685,10 @@ it("reports incomplete counts for children from before mesh version 4", async ()
   expect((await descendantsOf(log, "root")).incomplete).toContain("mesh version 4");
 });
 
-/** A task whose unique key is its ID, and a submission by which `parent` adopts it. */
+/**
+ * `holder` defines a task whose unique key is its ID. `adoption` defines a submission by which `parent` adopts
+ * it.
+ */
 const holder = (id: string, fields: Partial<TaskDefinition> = {}): TaskDefinition =>
   definition(id, { uniqueKey: id, ...fields });
 const adoption = (parent: string, id: string): TaskDefinition =>

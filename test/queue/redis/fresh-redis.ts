@@ -1,11 +1,11 @@
-// A Redis of its own for a test file, empty before each test, with a log that is applied to it.
+// Provides a test file with its own Redis, flushed before each test, and a log that is applied to it.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, beforeEach } from "vitest";
 import type { Task } from "../../../src/gen/mesh/v1/task.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { AppliedLog } from "./applied-log.js";
 
-/** Call it at the top of a file: what it hands to `each` is there for the tests. */
+/** Call at the top of a test file. `each` receives the client and a new log before every test. */
 export function withFreshRedis(each: (redis: Redis, log: AppliedLog) => void): void {
   let server: RedisServer;
   let redis: Redis;
@@ -23,7 +23,7 @@ export function withFreshRedis(each: (redis: Redis, log: AppliedLog) => void): v
   });
 }
 
-/** A task that must be there. */
+/** Returns a task, or throws if it does not exist. */
 export async function taskOf(log: AppliedLog, id: string): Promise<Task> {
   const found = await log.reader.getTask(id);
   if (found === undefined) throw new Error(`no task ${id}`);

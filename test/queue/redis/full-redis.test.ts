@@ -1,4 +1,4 @@
-// Writing to a Redis that is over its maxmemory, and finding what to remove from it.
+// Tests writing to a Redis that is over its maxmemory, and choosing what to remove from it.
 import type { Redis } from "ioredis";
 import { afterEach, describe, expect, it, onTestFinished } from "vitest";
 import { configSchema } from "../../../src/platform/config/schema.js";

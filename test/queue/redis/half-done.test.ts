@@ -1,5 +1,5 @@
-// A script that dies in its middle, whatever ends it: what it left is known for that, to whoever looks, and
-// a restore makes of it what the log says, byte for byte.
+// Tests scripts that fail midway. Every reader must detect the partial state, and a restore must reproduce the
+// log's state byte for byte.
 import fc from "fast-check";
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
@@ -23,7 +23,7 @@ import { type LoggedRedis, withTwoRedis } from "./stored-content.js";
 
 const never = new AbortController().signal;
 const USER = "worker";
-/** All that the script of a batch writes with. */
+/** Every write command that the apply script uses. */
 const WRITES = [
   ...["set", "mset", "del", "unlink", "zadd", "zrem", "zincrby", "xadd", "publish"],
   ...["rpush", "hset", "hsetnx", "pexpire"],
@@ -31,7 +31,7 @@ const WRITES = [
 
 const fresh = withTwoRedis();
 let client: Redis;
-/** The second Redis, as a user sees it who may not do all. */
+/** The second Redis, connected as a user with restricted permissions. */
 let limited: LoggedRedis;
 let admin: Redis;
 
@@ -48,7 +48,7 @@ async function allow(...rules: string[]): Promise<void> {
   await admin.call("ACL", "SETUSER", USER, "on", "nopass", "~*", "&*", ...rules);
 }
 
-/** What Redis holds of the queue but for the stream of events, which keeps what it had. */
+/** Returns the queue's keys and values, except the event stream, which a restore leaves unchanged. */
 async function content({ redis, log: { keys } }: LoggedRedis): Promise<Map<string, string>> {
   const names = (await redis.keys("*")).filter((key) => key !== keys.events).sort();
   const values = await Promise.all(names.map((key) => redis.dumpBuffer(key)));
@@ -88,8 +88,8 @@ function ownedBy(redis: Redis, meshId: string, supersedes: readonly string[] = [
 
 const keyed = (id: string) => submit(definition(id, { idempotencyKey: `key of ${id}` }));
 
-describe("a script that dies in its middle", () => {
-  it("is undone by a restore and the log, whichever command its user may not call", async () => {
+describe("a script that fails midway", () => {
+  it("is repaired by a restore and replay, whichever command was denied", async () => {
     let halfDone = 0;
     const cases = [randomLog, fc.nat(20), fc.nat(20), fc.constantFrom(...WRITES)] as const;
     await fc.assert(
@@ -124,7 +124,7 @@ describe("a script that dies in its middle", () => {
     expect(halfDone).toBeGreaterThan(5);
   });
 
-  it("has nothing applied behind it, no dump begun and nothing counted, before the restore", async () => {
+  it("blocks applies, dumps and counts until Redis is restored", async () => {
     await fresh(1);
     await limited.log.applier.apply([entry(1, [keyed("a")])]);
     await allow("-xadd");
@@ -140,7 +140,7 @@ describe("a script that dies in its middle", () => {
     await expect(auditCounts({ redis, keys: log.keys }, never)).rejects.toThrow(CountingLost);
   });
 
-  it("a restore that dies in its middle is begun again, and leaves nothing of its own", async () => {
+  it("a restore that fails midway can be repeated and leaves no temporary keys", async () => {
     const one = await fresh(0);
     for (const id of ["a", "b"]) await one.log.append(keyed(id));
     await one.log.append(assign(["a"]));
@@ -172,7 +172,7 @@ describe("a script that dies in its middle", () => {
     "queues",
     "counts:default",
   ])(
-    "a restore takes the place of a key of another type that somebody put there: %s",
+    "a restore replaces a key of the wrong type: %s",
     async (name) => {
       const one = await fresh(0);
       for (const id of ["a", "b"]) await one.log.append(keyed(id));
@@ -192,7 +192,7 @@ describe("a script that dies in its middle", () => {
     },
   );
 
-  it("one that somebody ends before it has written is sent again, and nothing is in doubt", () => {
+  it("a script killed before it wrote is retried without a restore", () => {
     const killed = Object.assign(
       new Error("ERR Error running script: Script killed by user with SCRIPT KILL"),
       { name: "ReplyError" },
@@ -201,8 +201,8 @@ describe("a script that dies in its middle", () => {
   });
 });
 
-describe("a queue that a later release has written", () => {
-  it("is neither read, written nor restored over, and says what to start", async () => {
+describe("a queue written by a later release", () => {
+  it("is not read, written or overwritten, and the error says which release to start", async () => {
     const { redis, log } = await fresh(0);
     await log.applier.apply([entry(1, [keyed("a")])]);
     const value = await redis.get(log.keys.applied);
@@ -222,8 +222,8 @@ describe("a queue that a later release has written", () => {
   });
 });
 
-describe("the queue of another mesh under the same keys", () => {
-  it("is neither written nor restored over", async () => {
+describe("another mesh's queue under the same keys", () => {
+  it("is not written or overwritten by a restore", async () => {
     const { redis } = await fresh(0);
     const [first, second] = [ownedBy(redis, "first"), ownedBy(redis, "second")];
     await first.applier.apply([entry(1, [keyed("a")])]);
@@ -240,7 +240,7 @@ describe("the queue of another mesh under the same keys", () => {
     await first.applier.apply([entry(2, [keyed("c")])]);
   });
 
-  it("whose place this one has taken is restored, not believed: its log may have gone on", async () => {
+  it("is restored if this mesh supersedes it, because the logs may have diverged", async () => {
     const one = await fresh(0);
     await one.log.applier.apply([entry(1, [keyed("a")])]);
     const pieces = await snapshotOf(one);

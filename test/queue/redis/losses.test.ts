@@ -1,5 +1,4 @@
-// Tasks that lose their node again and again, through the commands that the leader makes of it: when
-// they go on, and how they end.
+// Tests the delays and final outcome of a task that repeatedly loses its node, using the leader's commands.
 import { describe, expect, it } from "vitest";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { endingOfLoss, type Loss } from "../../../src/queue/task/attempt-ending.js";
@@ -17,7 +16,7 @@ withFreshRedis((_, freshLog) => {
   nowMs = AT_MS;
 });
 
-/** Gives the pending task to a node and takes it away again; how long it then waits, "dead" for ever. */
+/** Assigns the pending task and then loses its node. Returns the resulting delay, or "dead". */
 async function lose(loss: Loss): Promise<number | "dead"> {
   const [head] = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 1 });
   if (head === undefined) throw new Error("nothing is pending");
@@ -43,8 +42,8 @@ async function loseAll(loss: Loss, times: number): Promise<(number | "dead")[]> 
   return waits;
 }
 
-describe("a task that loses its node again and again", () => {
-  it("is dead as soon as it may be what ends them", async () => {
+describe("a task that repeatedly loses its node", () => {
+  it("is dead after maxLosses, because it may be causing the crashes", async () => {
     await log.append(submit("poison"));
 
     expect(await loseAll("gone", RULES.maxLosses)).toEqual([0, 100, "dead"]);
@@ -60,7 +59,7 @@ describe("a task that loses its node again and again", () => {
     });
   });
 
-  it("goes on, ever more slowly, while its nodes only run out of time", async () => {
+  it("is retried with increasing delays while leases only lapse", async () => {
     await log.append(submit("unlucky"));
 
     expect(await loseAll("lapsed", 4)).toEqual([0, 100, 200, 250]);
@@ -69,7 +68,7 @@ describe("a task that loses its node again and again", () => {
     expect((await taskOf(log, "unlucky")).status).toBe(TaskStatus.PENDING);
   });
 
-  it("is dead at last where every node that gets it runs out of time", async () => {
+  it("is dead after maxLapses", async () => {
     await log.append(submit("blocker"));
 
     expect((await loseAll("lapsed", RULES.maxLapses)).at(-1)).toBe("dead");
@@ -79,7 +78,7 @@ describe("a task that loses its node again and again", () => {
     );
   });
 
-  it("begins anew with a retry", async () => {
+  it("has its counts reset by a retry", async () => {
     await log.append(submit("poison"));
     await loseAll("gone", RULES.maxLosses);
 

@@ -1,4 +1,4 @@
-// The states of tasks as the rules of the commands say, in a few lines: what Redis must agree with.
+// A compact model of how commands change task states. Redis must agree with it.
 import type { Kind } from "./applied-log.js";
 import type { ExpireCommand } from "../../../src/gen/mesh/v1/command.js";
 import {
@@ -18,9 +18,9 @@ export interface ModelTask {
   fence: number;
   workerId: string;
   ended: number;
-  /** When it reached its end. */
+  /** When it finished. */
   endedAtMs: number;
-  /** 0 for none. */
+  /** 0 if it has no deadline. */
   deadlineAtMs: number;
   uniqueKey: string;
   waitsFor: string[];
@@ -29,7 +29,7 @@ export interface ModelTask {
 
 const OPEN = [TaskStatus.SCHEDULED, TaskStatus.PENDING, TaskStatus.RUNNING];
 
-/** Whether nothing holds back a scheduled task. */
+/** Whether a scheduled task is due and waits for no dependency. */
 export function isDue({ runAtMs, waitsFor }: ModelTask, atMs: number): boolean {
   return runAtMs <= atMs && waitsFor.length === 0;
 }
@@ -37,14 +37,14 @@ export function isDue({ runAtMs, waitsFor }: ModelTask, atMs: number): boolean {
 export class TaskModel {
   readonly tasks = new Map<string, ModelTask>();
   readonly #keys = new Map<string, { untilMs: number; id: string }>();
-  /** Until when each is known. */
+  /** Each operation's expiry time. */
   readonly #operations = new Map<string, number>();
-  /** Tasks for which others waited at some time. */
+  /** Tasks that have had dependents waiting for them. */
   readonly #awaited = new Set<string>();
-  /** Tasks that have ended and whose dependents do not know it, and whether they completed. */
+  /** Finished tasks whose dependents are not settled yet, and whether each completed. */
   readonly settling = new Map<string, boolean>();
   readonly #promoted: string[] = [];
-  /** Everything told, in order, as text. */
+  /** Every reported outcome, in order, as text. */
   readonly told: string[] = [];
 
   readonly #windowMs: number;
@@ -53,7 +53,7 @@ export class TaskModel {
     this.#windowMs = windowMs;
   }
 
-  /** After the commands of an entry: what became pending and still is. */
+  /** Reports the tasks that the entry made pending and that still are. */
   closeEntry(): void {
     for (const id of this.#promoted.splice(0)) {
       if (this.tasks.get(id)?.status === TaskStatus.PENDING) this.told.push(`promote ${id}`);
@@ -208,7 +208,7 @@ export class TaskModel {
     });
   }
 
-  /** Whoever waits for it does not know yet: see settle. */
+  /** Finishes a task. Its dependents are updated later, by a settle command. */
   #end(id: string, task: ModelTask, status: TaskStatus): void {
     task.status = status;
     if (!this.#awaited.has(id)) return;
@@ -232,7 +232,7 @@ export class TaskModel {
     } else if (task.status === TaskStatus.PENDING) this.#promoted.push(id);
   }
 
-  /** Failures first, then in the order of ids; of each, its dependents in the order of submission. */
+  /** Settles failures first, then by id. Each task's dependents are processed in submission order. */
   #settle(limit: number, atMs: number): void {
     for (let left = limit; left > 0;) {
       const [head] = this.#inOrder();

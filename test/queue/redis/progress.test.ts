@@ -1,4 +1,4 @@
-// Progress of running tasks is kept beside what the log decides, and only where the fence is theirs.
+// Tests progress, which is stored outside the log and only for the task's current fence.
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import { ProgressWriter } from "../../../src/queue/redis/apply/background-writes.js";
@@ -13,7 +13,7 @@ withFreshRedis((freshRedis, freshLog) => {
   log = freshLog;
 });
 
-/** Hands progress to a writer, and waits until a last one, of a task that runs, is there. */
+/** Writes the progress updates followed by a marker, and waits until the marker is stored. */
 async function keep(...all: readonly (readonly [string, number, number])[]): Promise<void> {
   const writer = new ProgressWriter(redis, log.keys);
   const fence = (await taskOf(log, "mark")).fence;
@@ -25,7 +25,7 @@ async function keep(...all: readonly (readonly [string, number, number])[]): Pro
 }
 
 describe("progress", () => {
-  it("is shown of a running attempt, the newest of it", async () => {
+  it("shows a running attempt's latest value", async () => {
     await log.append([submit("a", "mark"), assign(["a", "mark"])]);
 
     await keep(["a", 1, 10], ["a", 1, 62.5]);
@@ -33,7 +33,7 @@ describe("progress", () => {
     expect((await taskOf(log, "a")).progress).toBe(62.5);
   });
 
-  it("may be told before Redis knows of the attempt", async () => {
+  it("can be written before Redis has applied the assignment", async () => {
     await log.append([submit("mark"), assign(["mark"])]);
     await keep(["a", 2, 10]);
 
@@ -42,7 +42,7 @@ describe("progress", () => {
     expect((await taskOf(log, "a")).progress).toBe(10);
   });
 
-  it("with another fence or of no task is dropped; the last one may come after the end", async () => {
+  it("is dropped for a wrong fence or unknown task, but accepted after the attempt ends", async () => {
     await log.append([submit("a", "b", "mark"), assign(["a", "b", "mark"])]);
     await log.append(finish(dead("b", 1)));
 
@@ -53,7 +53,7 @@ describe("progress", () => {
     expect(await redis.exists(log.keys.progress("unknown"))).toBe(0);
   });
 
-  it("of an attempt is not that of the next one, and goes with the task", async () => {
+  it("is reset for the next attempt and removed with the task", async () => {
     await log.append([submit("a", "mark"), assign(["a", "mark"])]);
     await keep(["a", 1, 50]);
     await log.append(finish(dead("a", 1)));

@@ -1,4 +1,4 @@
-// Random logs over few tasks, so that commands meet tasks of every state, with fast-check.
+// Generates random logs with fast-check. They use few tasks, so that commands encounter every state.
 import fc from "fast-check";
 import type { Finish } from "../../../src/gen/mesh/v1/command.js";
 import {
@@ -32,7 +32,7 @@ import {
 const TASK_IDS = Array.from({ length: 12 }, (_, i) => `t${i}`);
 const id = fc.constantFrom(...TASK_IDS);
 const ids = fc.uniqueArray(id, { minLength: 1, maxLength: 4 });
-/** Time passes by up to this much from entry to entry; some steps are as long as a key's window. */
+/** The time between entries. Occasional long steps let idempotency keys expire. */
 const stepMs = fc.oneof(
   { weight: 20, arbitrary: fc.nat(20) },
   { weight: 1, arbitrary: fc.constant(13 * 3_600_000) },
@@ -56,8 +56,8 @@ const task = fc.record({
 });
 
 /**
- * A command in the making: it becomes one at an index and a time. Its fence is the one that the
- * task most likely has, of late assignments, or another.
+ * Builds a command once its index and time are known. Its fence is usually that of the task's latest
+ * assignment, and sometimes wrong.
  */
 type Recipe = (
   atMs: number,
@@ -136,7 +136,7 @@ const expireRecipe = fc
     return { $case: "expire", value: { limit, rules: made, keyLimit } };
   });
 
-/** Few operations, so that they come again, in time and late. */
+/** Uses few operation ids, so that duplicates occur both before and after expiry. */
 const operateRecipe = fc
   .record({
     operationId: fc.constantFrom("o1", "o2", "o3"),
@@ -276,7 +276,7 @@ export const randomLog = logOf(
   ),
 );
 
-/** Whole logs from index 1 on; some entries have no commands. */
+/** Generates whole logs from index 1. Some entries have no commands. */
 function logOf(command: fc.Arbitrary<Recipe>): fc.Arbitrary<readonly CommittedEntry[]> {
   return fc
     .array(fc.record({ stepMs, recipes: fc.array(command, { maxLength: 3 }) }), {
@@ -303,7 +303,7 @@ function logOf(command: fc.Arbitrary<Recipe>): fc.Arbitrary<readonly CommittedEn
     });
 }
 
-/** A log cut into pieces at random places. */
+/** Splits a log into pieces, cycling through the lengths in `places`. */
 export function cuts(
   log: readonly CommittedEntry[],
   places: readonly number[],

@@ -1,4 +1,4 @@
-// Listing, heads of lanes and counts, as any node reads them.
+// Tests reading task lists, lane heads and counts.
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import { TaskStatus, type TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
@@ -26,7 +26,7 @@ withFreshRedis((freshRedis, freshLog) => {
   log = freshLog;
 });
 
-/** Ids of each page until there is no cursor. */
+/** Returns the ids on each page, following the cursor to the end. */
 async function pages(query: ListQuery): Promise<string[][]> {
   const found: string[][] = [];
   let cursor: string | undefined;
@@ -44,7 +44,7 @@ async function submitMany(count: number, overrides: (i: number) => Partial<TaskD
 }
 
 describe("list", () => {
-  it("shows the newest first, page by page, and ends without an empty page", async () => {
+  it("returns the newest first, in pages, with no empty last page", async () => {
     await log.append(submit("a", "b"));
     await log.append(submit("c", "d", "e", "f"));
     expect(await pages({ limit: 4 })).toEqual([
@@ -57,7 +57,7 @@ describe("list", () => {
     ]);
   });
 
-  it("shows the tasks of one status", async () => {
+  it("filters by status", async () => {
     await log.append([
       submit("p1", "p2", "r", "c", "d", "x", definition("s", { runAtMs: AT_MS + 1 })),
       assign(["r", "c", "d"]),
@@ -95,20 +95,20 @@ describe("list", () => {
     expect((await pages({ types: ["none"], limit: 4 })).flat()).toEqual([]);
   });
 
-  it("looks for a bounded time, says how far it came, and still reaches a rare task", async () => {
+  it("limits its search time, reports its progress and still reaches a rare task", async () => {
     await submitMany(150, (i) => ({ type: i === 3 ? "rare" : "common" }));
     const rare = { types: ["rare"], limit: 10, waitLimitMs: 0 };
     expect(await pages(rare)).toEqual([[], [], ["t3"]]);
     expect(await log.reader.list(rare)).toMatchObject({ tasks: [], searched: 64 });
   });
 
-  it("ends a page early that would be too large", async () => {
+  it("ends a page early if it would be too large", async () => {
     const data = JSON.stringify("x".repeat(3_000_000));
     for (const id of ["a", "b", "c"]) await log.append(submit(definition(id, { data })));
     expect(await pages({ limit: 10 })).toEqual([["c", "b"], ["a"]]);
   });
 
-  it("does not show a task twice or skip one when others come and go between pages", async () => {
+  it("neither repeats nor skips a task when others change between pages", async () => {
     await submitMany(10, () => ({}));
     const first = await log.reader.list({ limit: 5, statuses: [TaskStatus.PENDING] });
     await log.append([submit("new"), assign(["t9", "t4"])]);
@@ -121,15 +121,15 @@ describe("list", () => {
   });
 
   it.each(["", "x", "MTp4", `${encodeCursor(5)}A`, Buffer.from("1:05").toString("base64url")])(
-    "refuses the cursor %j that it did not make",
+    "rejects the invalid cursor %j",
     async (cursor) => {
       await expect(log.reader.list({ limit: 1, cursor })).rejects.toThrow(InvalidCursor);
     },
   );
 });
 
-describe("what must reflect an entry", () => {
-  it("is not read of a server that is behind it", async () => {
+describe("a read that must reflect an entry", () => {
+  it("fails on a server that has not applied it", async () => {
     await log.append(submit("a"));
     const read = () => log.reader.getTask("a");
     expect((await log.reader.reflecting(1, read))?.id).toBe("a");
@@ -143,7 +143,7 @@ describe("what must reflect an entry", () => {
 });
 
 describe("a task", () => {
-  it("is not read without its data, when Redis loses it between the two", async () => {
+  it("is omitted if Redis has lost its separately stored data", async () => {
     const large = { data: JSON.stringify("large".repeat(500)) };
     await log.append(submit("small", definition("large", large)));
     await redis.del(log.keys.data("large"));
@@ -153,7 +153,7 @@ describe("a task", () => {
 });
 
 describe("pendingHead", () => {
-  it("reads one lane, oldest first, on from a sequence", async () => {
+  it("reads one lane, oldest first, after a given sequence", async () => {
     await submitMany(30, (i) => ({ priority: i % 3 }));
     const lane = { queue: "default", priority: 1 };
     const first = await log.reader.pendingHead({ ...lane, limit: 4 });
@@ -167,7 +167,7 @@ describe("pendingHead", () => {
     expect(await log.reader.pendingHead({ ...lane, queue: "none", limit: 4 })).toEqual([]);
   });
 
-  it("bounds what it reads at once", async () => {
+  it("limits the number of tasks per read", async () => {
     await submitMany(MAX_HEAD_TASKS + 1, () => ({}));
     const head = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 1e6 });
     expect(head).toHaveLength(MAX_HEAD_TASKS);
@@ -175,7 +175,7 @@ describe("pendingHead", () => {
 });
 
 describe("counts", () => {
-  it("tell the tasks of each status and the pending ones of each queue", async () => {
+  it("report the tasks per status and the pending tasks per queue", async () => {
     await submitMany(6, (i) => ({ queue: i < 4 ? "mail" : "video", priority: i }));
     await log.append([submit(definition("s", { runAtMs: AT_MS + 1 })), assign(["t4", "t5"])]);
     await log.append(finish(completed("t4", 2)));
@@ -203,8 +203,8 @@ describe("counts", () => {
   });
 });
 
-describe("look-ups by id", () => {
-  it("leave unknown ids out and keep the order asked for", async () => {
+describe("lookups by id", () => {
+  it("omit unknown ids and keep the requested order", async () => {
     await log.append(submit("a", "b", definition("big", { data: `"${"y".repeat(9_000)}"` })));
     const tasks = await log.reader.getTasks(["big", "x", "a"]);
     expect(tasks.map(({ id, data }) => [id, data.length])).toEqual([
@@ -216,7 +216,7 @@ describe("look-ups by id", () => {
     expect([...(await log.reader.getDefinitions(["x", "b"])).keys()]).toEqual(["b"]);
   });
 
-  it("keep meshes in one Redis apart", async () => {
+  it("isolate meshes that share one Redis", async () => {
     await log.append(submit("a"));
     const other = new AppliedLog(redis, "other");
     expect(await other.reader.getTask("a")).toBeUndefined();

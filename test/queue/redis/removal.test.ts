@@ -1,4 +1,4 @@
-// What is removed of ended tasks, and that nothing of theirs is left.
+// Tests that removing finished tasks leaves none of their keys behind.
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
@@ -29,7 +29,7 @@ withFreshRedis((freshRedis, freshLog) => {
 const LARGE = JSON.stringify("x".repeat(2_000));
 const ids = async (status: TaskStatus) =>
   (await log.reader.list({ statuses: [status], limit: 100 })).tasks.map(({ id }) => id).sort();
-/** Keys that name a task. */
+/** Returns the keys that end with the task's id. */
 const keysOf = async (id: string) =>
   (await redis.keys("*")).filter((key) => key.endsWith(`:${id}`));
 const rule = (status: TaskStatus, endedBeforeMs: number, maxCount = 1_000) => ({
@@ -39,7 +39,7 @@ const rule = (status: TaskStatus, endedBeforeMs: number, maxCount = 1_000) => ({
 });
 
 describe("drop", () => {
-  it("removes dead tasks with all that is theirs, and no others", async () => {
+  it("removes only dead tasks, with all their keys", async () => {
     await log.append([
       submit(definition("a", { data: LARGE }), "b", "c"),
       assign(["a", "b"]),
@@ -55,7 +55,7 @@ describe("drop", () => {
     expect(await log.reader.counts()).toMatchObject({ dead: 0, completed: 1, pending: 1 });
   });
 
-  it("leaves a task alone until those that wait for it know that it is dead", async () => {
+  it("keeps a dead task until its dependents are settled", async () => {
     await log.append([submit("a", definition("b", { after: ["a"] })), assign(["a"])]);
     await log.append([
       finish(dead("a", 1)),
@@ -70,7 +70,7 @@ describe("drop", () => {
     expect((await log.reader.getTask("b"))?.status).toBe(TaskStatus.CANCELLED);
   });
 
-  it("sees what the same entry did before", async () => {
+  it("sees earlier changes in the same entry", async () => {
     await log.append([submit("a", "b"), assign(["a", "b"]), finish(dead("a", 1), dead("b", 1))]);
 
     await log.append([retry("a"), drop("a", "b"), submit("b")]);
@@ -91,7 +91,7 @@ describe("expire", () => {
     await log.append(finish(...times.map((ms, i) => end(`t${i}`, 1, AT_MS + ms))));
   }
 
-  it("removes what ended before the time of its rule, with its large result", async () => {
+  it("removes tasks that finished before the cutoff, with their large results", async () => {
     await endedAt(30, 10, 20);
 
     await log.append(expire(10, rule(TaskStatus.COMPLETED, AT_MS + 20)));
@@ -100,7 +100,7 @@ describe("expire", () => {
     expect(await keysOf("t1")).toEqual([]);
   });
 
-  it("removes the first to end where there are more than its rule keeps", async () => {
+  it("removes the earliest finished tasks beyond maxCount", async () => {
     await endedAt(30, 10, 20, 40);
 
     await log.append(expire(10, rule(TaskStatus.COMPLETED, 0, 1)));
@@ -108,7 +108,7 @@ describe("expire", () => {
     expect(await ids(TaskStatus.COMPLETED)).toEqual(["t3"]);
   });
 
-  it("removes no more than its limit over all rules, and goes on where it is asked again", async () => {
+  it("removes at most its limit across all rules, and continues in the next command", async () => {
     await endedAt(10, 20, 30);
     await log.append([submit("c"), cancel("c")]);
     const rules = [rule(TaskStatus.COMPLETED, AT_MS + 99), rule(TaskStatus.CANCELLED, AT_MS + 99)];
@@ -127,14 +127,14 @@ describe("expire", () => {
     );
   });
 
-  it("never touches a task that was retried or has not ended", async () => {
+  it("never removes a retried or unfinished task", async () => {
     await log.append([submit("a", "b"), cancel("a")]);
     await log.append([retry("a"), expire(9, rule(TaskStatus.CANCELLED, AT_MS + 99))]);
 
     expect(await ids(TaskStatus.PENDING)).toEqual(["a", "b"]);
   });
 
-  it("counts a task that was retried and ended another way in one entry by its new end alone", async () => {
+  it("counts a task that was retried and cancelled in one entry only as cancelled", async () => {
     await log.append([submit("a"), assign(["a"]), finish(dead("a", 1))]);
     await log.append([retry("a"), cancel("a")]);
 
@@ -143,7 +143,7 @@ describe("expire", () => {
     expect(ended).toContainEqual([TaskStatus.CANCELLED, 1]);
   });
 
-  it("leaves an idempotency key in force until its window ends", async () => {
+  it("keeps an idempotency key until its window ends", async () => {
     await log.append([submit(definition("a", { idempotencyKey: "k" })), cancel("a")]);
     await log.append(expire(9, rule(TaskStatus.CANCELLED, AT_MS + 99)));
 

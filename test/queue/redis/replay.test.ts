@@ -1,4 +1,4 @@
-// Random logs: Redis agrees with a model of the rules, and the same log gives the same Redis.
+// Tests with random logs that Redis matches the model and that applying a log is deterministic.
 import fc from "fast-check";
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
@@ -11,8 +11,8 @@ import { TaskModel } from "./model.js";
 import { cuts, modelledLog, randomLog } from "./random-log.js";
 
 /**
- * How a small set is laid out in memory depends on how large it once was, which differs from cut to
- * cut though the set does not: with one layout for all, equal sets are equal bytes.
+ * A small sorted set's encoding depends on its past size, which varies with batching. Forcing one encoding
+ * makes equal sets byte-identical.
  */
 const ONE_LAYOUT = ["--zset-max-listpack-entries", "0"];
 
@@ -38,7 +38,7 @@ async function freshLog(which: number): Promise<AppliedLog> {
   return new AppliedLog(client, "test");
 }
 
-/** Every key with the bytes of its value. */
+/** Returns every key with its serialized value. */
 async function dump(which: number): Promise<Map<string, string>> {
   const client = clients[which];
   if (client === undefined) throw new Error("no such Redis");
@@ -66,7 +66,7 @@ function tell(outcomes: readonly ApplyOutcome[]): string[] {
 describe("a random log", () => {
   const pieces = fc.array(fc.integer({ min: 1, max: 20 }), { minLength: 1, maxLength: 8 });
 
-  it("gives the states and tells the facts that the rules say", async () => {
+  it("produces the same states and outcomes as the model", async () => {
     await fc.assert(
       fc.asyncProperty(modelledLog, pieces, async (log, places) => {
         const model = new TaskModel(IDEMPOTENCY_WINDOW_MS);
@@ -104,7 +104,7 @@ describe("a random log", () => {
     );
   });
 
-  it("gives the same bytes however it is cut into batches", async () => {
+  it("produces the same bytes however it is split into batches", async () => {
     await fc.assert(
       fc.asyncProperty(randomLog, pieces, pieces, async (log, placesA, placesB) => {
         const told: string[][] = [];
@@ -122,7 +122,7 @@ describe("a random log", () => {
   });
 });
 
-/** Sets, lanes and counts name the tasks of each status, all of them and no other. */
+/** Checks that the sets, lanes and counts contain exactly the tasks of each status. */
 async function expectIndexesToAgree(reader: AppliedLog["reader"], model: TaskModel): Promise<void> {
   const inModel = (status: TaskStatus) =>
     [...model.tasks].filter(([, task]) => task.status === status).map(([id]) => id);
@@ -166,7 +166,7 @@ async function expectIndexesToAgree(reader: AppliedLog["reader"], model: TaskMod
   await expectSetsToAgree(reader, model);
 }
 
-/** What the sets of deadlines, unique keys and settling tasks say follows from the tasks. */
+/** Checks that the sets of deadlines, unique keys and settling tasks match the model. */
 async function expectSetsToAgree(reader: AppliedLog["reader"], model: TaskModel): Promise<void> {
   const live = [...model.tasks].filter(([, { status }]) => {
     return [TaskStatus.SCHEDULED, TaskStatus.PENDING, TaskStatus.RUNNING].includes(status);

@@ -1,5 +1,5 @@
-// A snapshot in a Redis that was emptied or has lost too much: whatever ends the loading midway, what
-// comes out in the end is the state of the snapshot.
+// Tests restoring a snapshot into an empty or stale Redis. The final state must match the snapshot, even if the
+// restore is interrupted.
 import fc from "fast-check";
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
@@ -47,7 +47,7 @@ function restore(
   return new RedisRestorer(redis, log.keys).restore(source, options);
 }
 
-/** A client that breaks at its n-th script call, before or after the call is done. */
+/** Wraps a client so that script call number `call` fails, before or after it executes. */
 function breaking(redis: Redis, call: number, isDone: boolean): Redis {
   let calls = 0;
   return new Proxy(redis, {
@@ -64,7 +64,7 @@ function breaking(redis: Redis, call: number, isDone: boolean): Redis {
   });
 }
 
-/** What an audit has against it. */
+/** Returns the audit's findings. */
 async function contradictionsIn({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
   const found: AuditFinding[] = [];
   const audit = new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) });
@@ -79,7 +79,7 @@ async function everyKey(redis: Redis): Promise<Map<string, string>> {
   return new Map(keys.map((key, i) => [key, values[i]?.toString("hex") ?? ""]));
 }
 
-/** Ten entries: tasks of every state, with large data and with keys. */
+/** Appends ten entries that create tasks in various states, with large data and an idempotency key. */
 async function someTasks(one: LoggedRedis): Promise<void> {
   const { log } = one;
   const large = definition("large", { data: JSON.stringify("large".repeat(500)) });
@@ -113,7 +113,7 @@ describe("restoring Redis from a snapshot", () => {
     expect([...(await stale.log.reader.existing(["a", "b"]))]).toEqual(["b"]);
   });
 
-  it("gives the state of the snapshot, in an empty Redis and in one that is behind", async () => {
+  it("produces the snapshot's state in an empty or lagging Redis", async () => {
     await fc.assert(
       fc.asyncProperty(randomLog, fc.nat(59), fc.nat(59), async (log, to, from) => {
         const index = Math.min(to, log.length);
@@ -140,7 +140,7 @@ describe("restoring Redis from a snapshot", () => {
         expect(await other.log.reader.pendingQueues()).toEqual(
           await one.log.reader.pendingQueues(),
         );
-        // What was completed stays, unless it was removed since and submitted anew.
+        // Completed tasks stay, unless they were since removed and resubmitted.
         const kept = await other.redis.zrange(other.log.keys.completed, 0, "-1");
         const others = (ids: readonly string[]) => ids.filter((id) => !expected.tasks.has(id));
         expect(others(kept)).toEqual(others(endedBefore));
@@ -158,7 +158,7 @@ describe("restoring Redis from a snapshot", () => {
     );
   });
 
-  it("brings a task that has completed, with its result, where another one does not know yet", async () => {
+  it("restores a completed task and its result if its dependent is not settled yet", async () => {
     const one = await fresh(0);
     const result = JSON.stringify("x".repeat(5_000));
     await one.log.append(submit("first", definition("second", { after: ["first"] })));
@@ -178,7 +178,7 @@ describe("restoring Redis from a snapshot", () => {
     expect(await contradictionsIn(other)).toEqual([]);
   });
 
-  it("puts a task in the place of a completed one of its id, wherever that was", async () => {
+  it("replaces a completed task with the same id, even in another queue", async () => {
     const [one, other] = [await fresh(0), await fresh(1)];
     const first = [
       entry(1, [submit("again")]),
@@ -199,7 +199,7 @@ describe("restoring Redis from a snapshot", () => {
     expect(names).toEqual(["default", "mail"]);
   });
 
-  it("lets the log go on: dead tasks are run again, and attempts under way can end", async () => {
+  it("lets later entries retry dead tasks and finish running attempts", async () => {
     const one = await fresh(0);
     await someTasks(one);
     const content = await piecesOf(one);
@@ -217,7 +217,7 @@ describe("restoring Redis from a snapshot", () => {
     expect((await other.log.reader.getTask("large"))?.data).toContain("largelarge");
   });
 
-  it("is begun again, and right, wherever it broke", { timeout: 60_000 }, async () => {
+  it("can be repeated correctly after a failure at any step", { timeout: 60_000 }, async () => {
     const one = await fresh(0);
     await someTasks(one);
     const content = await piecesOf(one);
@@ -248,7 +248,7 @@ describe("restoring Redis from a snapshot", () => {
   });
 
   it.each(["emptied", "lost its last step", "taken over by a later leader"] as const)(
-    "ends where Redis is not as the last step left it: %s",
+    "is interrupted if Redis changed between steps: %s",
     async (change) => {
       const one = await fresh(0);
       await someTasks(one);
@@ -275,7 +275,7 @@ describe("restoring Redis from a snapshot", () => {
     },
   );
 
-  it("is refused to a leader of an earlier term, and where entries were applied meanwhile", async () => {
+  it("is rejected for a leader of an earlier term, or if entries were applied meanwhile", async () => {
     const one = await fresh(0);
     await someTasks(one);
     const content = await piecesOf(one);

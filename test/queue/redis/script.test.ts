@@ -1,16 +1,16 @@
-// Scripts as they are loaded: put together of pieces, within what Lua takes.
+// Tests that scripts are assembled from their parts and stay within Lua's limits.
 import type { Redis } from "ioredis";
 import { expect, it } from "vitest";
 import { inlineConstants, RedisScript } from "../../../src/queue/redis/script.js";
 import { withFreshRedis } from "./fresh-redis.js";
 
-/** Lua takes 200 local variables in a scope: so many must be left for what is added next. */
+/** Lua allows 200 local variables per scope. This many must stay free for future additions. */
 const ROOM = 40;
 
 let redis: Redis;
 withFreshRedis((client) => (redis = client));
 
-/** What a server is sent that does not know the script. */
+/** Returns the source that is sent to a server that has not cached the script. */
 async function sourceOf(file: string): Promise<string> {
   const sent: string[] = [];
   const server = {
@@ -27,14 +27,14 @@ async function sourceOf(file: string): Promise<string> {
   return sent.join("");
 }
 
-it("the script that applies entries has room for more", async () => {
+it("the apply script has room for more local variables", async () => {
   const source = await sourceOf("apply.lua");
   const more = Array.from({ length: ROOM }, (_, n) => `local more_${n} = ${n}\n`).join("");
 
   expect(await redis.script("LOAD", more + source)).toMatch(/^[0-9a-f]{40}$/);
 });
 
-it("constants stand in place of their names, and fields, texts and comments stay as they are", () => {
+it("constants are inlined, while field names, strings and comments are unchanged", () => {
   const source = [
     'local ONE, TEXT = 1, "a, b" -- ONE',
     "local KEY = PREFIX .. TEXT",

@@ -1,4 +1,4 @@
-// Steps, events and suspensions as Redis applies them.
+// Tests how Redis applies steps, events and suspensions.
 import type { Redis } from "ioredis";
 import { expect, test } from "vitest";
 import { STEP_LIMITS, wakeEventOf } from "../../../src/contract/input/request-limits.js";
@@ -260,7 +260,7 @@ test("a listing has the fence of the previous run only if that run was suspended
   expect(await suspendedFence()).toBe(0);
 });
 
-test("reserved records have their own budgets, also after a restore", async () => {
+test("reserved records have their own budgets, even after a restore", async () => {
   const reserved = { reserved: true };
   const filling = (name: string, bytes: number): string => "1".repeat(bytes - name.length);
   await start("a");

@@ -1,11 +1,11 @@
-// What a snapshot is to hold, read from a Redis at rest by the tasks' own names, and two Redis servers
-// to compare.
+// Helpers that provide two Redis servers to compare, and read a snapshot's expected content directly from an
+// idle Redis.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll } from "vitest";
 import { RedisServer } from "../../support/redis-server.js";
 import { AppliedLog } from "./applied-log.js";
 
-/** Bytes by id and by key. */
+/** Hex-encoded values by task id and by idempotency key. */
 export interface StoredContent {
   readonly tasks: ReadonlyMap<string, string>;
   readonly keys: ReadonlyMap<string, string>;
@@ -16,13 +16,17 @@ export interface LoggedRedis {
   readonly log: AppliedLog;
 }
 
-/** Call it at the top of a file: two servers for its tests, each given out empty. */
+/**
+ * Call at the top of a test file. Starts two servers and returns a function that flushes and returns one of
+ * them.
+ */
 export function withTwoRedis(): (which: 0 | 1) => Promise<LoggedRedis> {
   const servers: RedisServer[] = [];
   const clients: Redis[] = [];
   beforeAll(async () => {
     for (let i = 0; i < 2; i++) {
-      // Sets that are scanned in small pieces, as large ones are, and that are equal bytes if equal.
+      // With this encoding, small sets are scanned in pieces like large ones, and equal sets are
+      // byte-identical.
       const server = await RedisServer.start({ args: ["--zset-max-listpack-entries", "0"] });
       servers.push(server);
       clients.push(new Redis(server.url));
@@ -61,11 +65,11 @@ export async function stateOf({ redis, log }: LoggedRedis): Promise<StoredConten
   return { tasks, keys };
 }
 
-/** Where the strings of a state begin, and how wide the lengths of those before its result are. */
+/** The offset of a state's strings, and the widths of the length prefixes before its result. */
 const STRINGS_AT = 41;
 const LENGTHS_BEFORE_RESULT = [2, 4, 2, 4, 2];
 
-/** A state as a snapshot has it: a result in a key of its own stands behind the byte that says so. */
+/** Returns the state in snapshot form, with a separately stored result inlined after its marker byte. */
 function withResult(state: Buffer, result: Buffer | null): Buffer {
   if (result === null) return state;
   let at = STRINGS_AT;

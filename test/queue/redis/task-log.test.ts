@@ -1,4 +1,4 @@
-// What handlers write down is kept beside what the log decides, within bounds, as long as its task.
+// Tests task logs, which are stored outside the Raft log, limited in size and removed with their task.
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import type { TaskLogLine } from "../../../src/gen/mesh/v1/task_log.js";
@@ -29,7 +29,7 @@ const read = (taskId: string, limit = 1_000, cursor = "", attempt?: number): Pro
 
 const messages = ({ lines }: LogPage): string[] => lines.map(({ message }) => message);
 
-/** Writes lines of several tasks, and waits until the last one of them all is there. */
+/** Writes the lines followed by a marker, and waits until the marker is stored. */
 async function write(taskId: string, lines: readonly TaskLogLine[], fence = 0): Promise<void> {
   const before = await redis.xlen(log.keys.log("mark"));
   const writer = new LogWriter(redis, log.keys);
@@ -40,8 +40,8 @@ async function write(taskId: string, lines: readonly TaskLogLine[], fence = 0): 
   await waitFor("it is written", async () => (await redis.xlen(log.keys.log("mark"))) > before);
 }
 
-describe("the log of a task", () => {
-  it("shows every line as it was written, in pages, of all attempts or of one", async () => {
+describe("a task's log", () => {
+  it("returns lines unchanged, in pages, for all attempts or one", async () => {
     await log.append([submit("a", "mark")]);
     await write("a", [line("one"), line("two"), line("three", 2)]);
     await write("a", [line("four", 2)]);
@@ -56,7 +56,7 @@ describe("the log of a task", () => {
     await expect(read("a", 1, "elsewhere")).rejects.toThrow(InvalidCursor);
   });
 
-  it("has lines that were written before Redis knew of the attempt", async () => {
+  it("accepts lines before Redis has applied the assignment", async () => {
     await log.append(submit("mark"));
     await write("a", [line("the first")], 2);
 
@@ -91,7 +91,7 @@ describe("the log of a task", () => {
     expect(kept.at(-1)).toBe(lines.at(-1)?.message);
   });
 
-  it("goes with its task, and is not written for one that is not there", async () => {
+  it("is removed with its task, and not written for a missing task", async () => {
     await log.append([submit("a", "mark"), assign(["a"])]);
     await write("a", [line("one")]);
     await log.append(finish(dead("a", 1)));

@@ -1,4 +1,4 @@
-// What tasks are found by, counted and grouped by.
+// Tests searching, counting and grouping tasks.
 import { beforeEach, describe, expect, it } from "vitest";
 import { type TaskDefinition, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import type { TaskFilter } from "../../../src/queue/redis/search/task-filter.js";
@@ -70,7 +70,7 @@ describe("a search", () => {
     expect(await found(filter, "oldest")).toEqual([...ids].reverse());
   });
 
-  it("goes on among ids where a page ended", async () => {
+  it("pages through a list of ids", async () => {
     const ids = ["mail", "large", "other"];
     const first = await log.reader.listIds({ ids, limit: 2 });
     const next = await log.reader.listIds({ ids, limit: 2, cursor: first.nextCursor });
@@ -82,7 +82,7 @@ describe("a search", () => {
   });
 });
 
-it("finds the tasks of a time among many, and looks at few others", async () => {
+it("finds the tasks in a time range without scanning many others", async () => {
   const tasks = Array.from({ length: 3_000 }, (_, i) =>
     definition(`t${i}`, { createdAtMs: AT_MS + i * 1_000 }),
   );
@@ -108,7 +108,7 @@ describe("a count", () => {
   const count = async (filter: TaskFilter, statuses: readonly TaskStatus[]) =>
     log.reader.count({ ...filter, statuses, waitLimitMs: 1_000 });
 
-  it("is told by the sizes of sets, where nothing need be looked through", async () => {
+  it("uses set sizes if no scan is needed", async () => {
     expect(await count({}, [PENDING, SCHEDULED, CANCELLED])).toMatchObject({
       count: 5,
       searched: 0,
@@ -116,13 +116,13 @@ describe("a count", () => {
     expect(await count({ queues: ["post"] }, [PENDING])).toMatchObject({ count: 1, searched: 0 });
   });
 
-  it("looks at those that no set tells apart", async () => {
+  it("scans the tasks that no index distinguishes", async () => {
     const some = await count({ queues: ["post"] }, [PENDING, SCHEDULED, RUNNING]);
     expect(some).toEqual({ count: 3, nextCursor: undefined, searched: 2 });
     expect(await count({ ids: ["a", "b", "x"] }, [PENDING])).toMatchObject({ count: 1 });
   });
 
-  it("goes on where it ended, and counts each once", async () => {
+  it("continues from its cursor and counts each task once", async () => {
     await log.append(submit(...Array.from({ length: 150 }, (_, i) => definition(`t${i}`))));
     let [total, calls, cursor] = [0, 0, ""];
     do {
@@ -152,7 +152,7 @@ describe("dead letters", () => {
     await log.append(finish(...outcomes));
   });
 
-  it("are grouped by type and error, whatever numbers and ids it names", async () => {
+  it("are grouped by type and error, ignoring numbers and ids in the message", async () => {
     const { groups, nextCursor } = await log.reader.deadLetterGroups({ waitLimitMs: 1_000 });
     expect(nextCursor).toBeUndefined();
     expect(groups.map(({ type, error, count }) => [type, error.message, count])).toEqual([
@@ -170,7 +170,7 @@ describe("dead letters", () => {
   });
 });
 
-it("looks at no task that has completed for one that failed", async () => {
+it("a search by error does not scan completed tasks", async () => {
   await log.append(submit("a", "b"));
   await log.append(assign(["a", "b"]));
   await log.append(finish(completed("a", 2), dead("b", 2)));

@@ -1,4 +1,4 @@
-// How running tasks end, and what cancel, retry and promote do to tasks of every state.
+// Tests how running tasks finish, and how cancel, retry and promote affect tasks in every state.
 import type { Redis } from "ioredis";
 import { beforeEach, describe, expect, it } from "vitest";
 import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
@@ -58,7 +58,7 @@ describe("finish", () => {
     });
   });
 
-  it("keeps a large result whole", async () => {
+  it("preserves a large result", async () => {
     const result = JSON.stringify("x".repeat(200_000));
     await log.append(finish(completed("a", 1, result)));
     expect((await task("a")).result).toBe(result);
@@ -78,7 +78,7 @@ describe("finish", () => {
     });
   });
 
-  it("puts a task among the dead with its last error", async () => {
+  it("makes a task dead with its last error", async () => {
     await log.append(finish(dead("a", 1)));
     expect(await task("a")).toMatchObject({
       status: TaskStatus.DEAD,
@@ -88,7 +88,7 @@ describe("finish", () => {
     });
   });
 
-  it("refuses an old fence, an unknown task and one that does not run", async () => {
+  it("rejects a stale fence, an unknown task and a task that is not running", async () => {
     await log.append([release("a", 1), assign(["a"], { nodeId: "node-2" }), submit("idle")]);
     const outcome = await log.append(
       finish(completed("a", 1), completed("unknown", 1), completed("idle", 0)),
@@ -97,7 +97,7 @@ describe("finish", () => {
     expect(await task("a")).toMatchObject({ status: TaskStatus.RUNNING, workerId: "node-2" });
   });
 
-  it("refuses a second end of the same attempt", async () => {
+  it("rejects a second finish of the same attempt", async () => {
     const outcome = await log.append(finish(completed("a", 1), dead("a", 1)));
     expect(outcome.stale).toEqual(["a"]);
     expect((await task("a")).status).toBe(TaskStatus.COMPLETED);
@@ -115,7 +115,7 @@ describe("finish", () => {
     ]);
   });
 
-  it("keeps the last 20 attempts and bounds the text of an error", async () => {
+  it("keeps the last 20 attempts and truncates error text", async () => {
     const error = { name: "Error", message: "💥".repeat(5_000), stack: "s".repeat(50_000) };
     for (let attempt = 1; attempt <= 25; attempt++) {
       const end = failed("a", log.lastIndex, AT_MS);
@@ -132,7 +132,7 @@ describe("finish", () => {
     expect(found.history[0]?.error).toBe("💥".repeat(256));
   });
 
-  /** Fails the next attempt with this stack; its record is as large as what is returned. */
+  /** Fails the current attempt with this stack and starts the next. Returns the size of the task's record. */
   async function failWith(stack: string): Promise<number> {
     const end = failed("a", log.lastIndex, AT_MS);
     const error = { ...failure, stack };
@@ -142,7 +142,7 @@ describe("finish", () => {
     return redis.strlen(log.keys.task("a"));
   }
 
-  it("keeps the stack of each attempt, those of the last ones whole", async () => {
+  it("keeps each attempt's stack, and truncates the older ones", async () => {
     const stacks = ["a", "b", "c", "d", "e"].map((name) => `${name}é${"✓".repeat(2_000)}`);
     for (const stack of stacks) await failWith(stack);
     await log.append(release("a", log.lastIndex));
@@ -156,7 +156,7 @@ describe("finish", () => {
     expect((await log.reader.list({ limit: 1 })).tasks[0]?.history[2]?.stack).toBe("");
   });
 
-  it("keeps a stack once with which attempt after attempt fails", async () => {
+  it("stores a repeated stack only once", async () => {
     const stack = "s".repeat(8_000);
     const once = await failWith(stack);
     for (let i = 0; i < 9; i++) await failWith(stack);
@@ -167,7 +167,7 @@ describe("finish", () => {
     expect((await failWith(stack)) - once).toBeLessThan(1_000);
   });
 
-  it("has a record of bounded size, however long and different the stacks", async () => {
+  it("keeps the record bounded with long, distinct stacks", async () => {
     const sizes: number[] = [];
     for (let i = 0; i < 40; i++) sizes.push(await failWith(`${i}${"s".repeat(50_000)}`));
 
@@ -177,7 +177,7 @@ describe("finish", () => {
 });
 
 describe("release", () => {
-  it("gives the task its old place back, the attempt not counted", async () => {
+  it("restores the task's position without counting the attempt", async () => {
     await log.append([submit("a", "b"), assign(["a"])]);
     await log.append(release("a", 1), AT_MS + 7);
     expect(await task("a")).toMatchObject({
@@ -200,14 +200,14 @@ describe("release", () => {
     ]);
   });
 
-  it("does not count a task that was handed back as a loss", async () => {
+  it("does not count a hand-back as a loss", async () => {
     await log.append([submit("a"), assign(["a"])]);
     await log.append(release("a", 1, { reason: AttemptOutcome.HANDED_BACK }));
     const [head] = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 1 });
     expect(head).toMatchObject({ losses: 0, attempts: 0 });
   });
 
-  it("lets a task wait that is to, and counts a lapse apart from a loss", async () => {
+  it("applies a delay, and counts lapses separately from losses", async () => {
     await log.append([submit("a"), assign(["a"])]);
     const waiting = { reason: AttemptOutcome.LAPSED, runAtMs: AT_MS + 50 };
     await log.append(release("a", 1, waiting), AT_MS + 7);
@@ -222,13 +222,13 @@ describe("release", () => {
     expect(promoted).toMatchObject([{ id: "a", losses: 0, lapses: 1 }]);
   });
 
-  it("does not let a task wait whose time has come by the entry", async () => {
+  it("makes the task pending if its delay has already passed", async () => {
     await log.append([submit("a"), assign(["a"])]);
     await log.append(release("a", 1, { runAtMs: AT_MS + 7 }), AT_MS + 7);
     expect(await task("a")).toMatchObject({ status: TaskStatus.PENDING, runAtMs: AT_MS });
   });
 
-  it("reports another fence as stale", async () => {
+  it("reports a wrong fence as stale", async () => {
     await log.append([submit("a"), assign(["a"])]);
     const outcome = await log.append([release("a", 9), release("unknown", 1)]);
     expect(outcome.stale).toEqual(["a", "unknown"]);
@@ -237,7 +237,7 @@ describe("release", () => {
 });
 
 describe("cancel", () => {
-  it("cancels what has not ended and tells what it found", async () => {
+  it("cancels unfinished tasks and reports each task's previous status", async () => {
     await log.append([
       submit("pending", "running", "ended", definition("scheduled", { runAtMs: AT_MS + 1 })),
       assign(["running", "ended"]),
@@ -264,7 +264,7 @@ describe("cancel", () => {
     expect(await log.reader.nextScheduledAtMs()).toBeUndefined();
   });
 
-  it("makes the end of a cancelled attempt stale", async () => {
+  it("makes a cancelled attempt's result stale", async () => {
     await log.append([submit("a"), assign(["a"]), cancel("a")]);
     expect((await log.append(finish(completed("a", 1)))).stale).toEqual(["a"]);
     expect((await task("a")).status).toBe(TaskStatus.CANCELLED);
@@ -306,7 +306,7 @@ describe("retry", () => {
     });
   });
 
-  it("refuses tasks in other states", async () => {
+  it("rejects tasks in other states", async () => {
     await log.append(submit("a"));
     const outcome = await log.append(retry("a", "unknown"));
     expect(outcome.retried).toEqual([
@@ -329,7 +329,7 @@ describe("promote", () => {
     expect(await log.reader.nextScheduledAtMs()).toBe(AT_MS + 99);
   });
 
-  it("sees what the same entry scheduled and cancelled before", async () => {
+  it("sees tasks scheduled or cancelled earlier in the same entry", async () => {
     await log.append([submit("a"), assign(["a"]), submit(definition("b", { runAtMs: AT_MS + 1 }))]);
     const outcome = await log.append(
       [finish(failed("a", 1, AT_MS + 1)), cancel("b"), promote(9)],

@@ -1,4 +1,4 @@
-// Variables and notices as Redis applies, reads, dumps and restores them.
+// Tests how Redis applies, reads, dumps and restores variables and notices.
 import { readFileSync } from "node:fs";
 import { beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { KeyScope, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
@@ -90,7 +90,7 @@ async function rebuilt(other: LoggedRedis, content: DumpPiece[], index: number):
 }
 
 describe("a write", () => {
-  test("takes effect as a whole, and only if every condition holds", async () => {
+  test("is atomic, and takes effect only if every condition holds", async () => {
     const create = { conditions: [{ key: "a", revision: 0 }], changes: [{ key: "a", value: "1" }] };
     const { variableWrites } = await one.log.append(writing([create, create]));
     expect(variableWrites).toEqual([

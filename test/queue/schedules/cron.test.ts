@@ -1,4 +1,4 @@
-// When cron expressions come true.
+// Tests when cron expressions fire.
 import { describe, expect, test } from "vitest";
 import { QueueError } from "../../../src/contract/errors.js";
 import { nextOccurrence } from "../../../src/queue/schedules/cron.js";
@@ -13,7 +13,10 @@ const after = (cron: string, timezone: string, from: string, count = 1): string[
   return found;
 };
 
-/** Cron, zone, what is told, from when on, and the next times; UTC. */
+/**
+ * Each case has a cron expression, a time zone, a description, a start time and the next occurrences. Times are
+ * in UTC.
+ */
 const CHANGES: readonly [string, string, string, string, readonly string[]][] = [
   // The clocks go from 2:00 to 3:00 on 2027-03-28, and from 3:00 back to 2:00 on 2026-10-25.
   [
@@ -136,7 +139,7 @@ const CHANGES: readonly [string, string, string, string, readonly string[]][] = 
     "2026-11-01T00:00:00",
     ["2026-11-01T05:00:00", "2026-11-01T05:30:00", "2026-11-02T06:00:00"],
   ],
-  // By half an hour: 2:00 to 2:30 on 2026-10-04, 2:00 back to 1:30 on 2026-04-05.
+  // A 30-minute shift: 2:00 to 2:30 on 2026-10-04, 2:00 back to 1:30 on 2026-04-05.
   [
     "0,15,45 2 * * *",
     "Australia/Lord_Howe",
@@ -209,7 +212,7 @@ const CHANGES: readonly [string, string, string, string, readonly string[]][] = 
     "2026-04-04T12:00:00",
     ["2026-04-05T02:59:00", "2026-04-06T03:59:00"],
   ],
-  // The day of 2011-12-30 is left out: more than a change of the clock, and not made up for.
+  // 2011-12-30 was skipped entirely. Unlike a daylight saving gap, it gets no make-up run.
   [
     "0 2 * * *",
     "Pacific/Apia",
@@ -248,7 +251,7 @@ const CHANGES: readonly [string, string, string, string, readonly string[]][] = 
 ];
 
 describe("a cron expression", () => {
-  test("counts in its time zone", () => {
+  test("is evaluated in its time zone", () => {
     expect(after("0 9 * * *", "America/New_York", "2026-01-10T00:00:00Z")).toEqual([
       "2026-01-10T14:00:00.000Z",
     ]);
@@ -268,8 +271,8 @@ describe("a cron expression", () => {
     );
   });
 
-  test("comes true at the same times wherever one starts to look", () => {
-    // Half a day before each zone's clocks are set.
+  test("yields the same occurrences from any starting point", () => {
+    // Half a day before each zone's clock changes.
     const zones = {
       "Europe/Berlin": ["2027-03-27T13:00", "2026-10-24T13:00"],
       "Australia/Lord_Howe": ["2026-10-03T03:30", "2026-04-04T03:00"],
@@ -289,7 +292,7 @@ describe("a cron expression", () => {
     }
   });
 
-  test("that names no day never comes true", () => {
+  test("for a date that does not exist never fires", () => {
     expect(after("0 0 31 2 *", "UTC", "2026-01-10T00:00:00Z")).toEqual([]);
   });
 
@@ -301,7 +304,7 @@ describe("a cron expression", () => {
     ["* * * * * * 2030", "UTC", "cron"],
     ["* * * * *", "Mars/Olympus", "timezone"],
     ["* * * * *", "", "timezone"],
-  ])("%j in %j is refused by the name of its field", (cron, timezone, field) => {
+  ])("%j in %j is rejected with the field's name", (cron, timezone, field) => {
     const refused = (): unknown => nextOccurrence(cron, timezone, 0);
 
     expect(refused).toThrow(QueueError);

@@ -1,4 +1,5 @@
-// Occurrences become submissions: each once, whoever leads, and none while a change is on its way.
+// Tests that each occurrence is submitted once across leader changes, and none while a change to its schedule
+// is in flight.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { MisfirePolicy, type Schedule } from "../../../src/gen/mesh/v1/schedule.js";
@@ -14,7 +15,7 @@ import { taskDefinition } from "../../support/queue-fixtures.js";
 const START = Date.parse("2026-01-10T00:00:00Z");
 const SECOND = 1_000;
 
-/** One log's table, and the leaders that it has one after another. */
+/** A log's schedule table and its successive leaders. */
 class Log {
   readonly table = new ScheduleTable();
   readonly fires: Fire[] = [];
@@ -43,7 +44,7 @@ class Log {
     this.table.apply((this.#index += 1), batch);
   }
 
-  /** A leader whose proposals are committed, or lost, as `commit` says. */
+  /** Elects a leader. `commit` decides whether each proposal is committed or lost. */
   elect(commit: (fire: Fire) => boolean = () => true): ScheduleClock {
     this.#clock?.stop();
     this.#clock = new ScheduleClock({
@@ -63,7 +64,7 @@ class Log {
     return this.#clock;
   }
 
-  /** Occurrences for which a task was kept, in seconds from the start. */
+  /** The committed occurrences, in seconds from the start. */
   occurrences(name = "s"): number[] {
     const own = this.fires.filter(({ command }) => command.name === name);
     return own.map(({ command }) => (command.firedAtMs - START) / SECOND);
@@ -79,8 +80,8 @@ afterEach(() => vi.useRealTimers());
 
 const pass = (seconds: number): Promise<unknown> => vi.advanceTimersByTimeAsync(seconds * SECOND);
 
-describe("the clock of the schedules", () => {
-  test("stops at the limit while it catches up, whichever leader's proposals were lost", async () => {
+describe("the schedule clock", () => {
+  test("stops at the limit while catching up on lost proposals", async () => {
     log.put({ cron: "", everyMs: SECOND, limit: 4 }, START + SECOND);
     log.elect(({ command }) => command.firedAtMs <= START + SECOND);
     await pass(10);
@@ -113,7 +114,7 @@ describe("the clock of the schedules", () => {
     });
   });
 
-  test("goes on at another leader where the log ends, without gap or repeat", async () => {
+  test("continues under a new leader without gaps or repeats", async () => {
     log.put({}, START + SECOND);
     log.elect(({ command }) => command.firedAtMs <= START + 2 * SECOND);
     await pass(5);
@@ -125,10 +126,10 @@ describe("the clock of the schedules", () => {
   });
 
   test.each([
-    // The first missed one stands for all that are older than a minute.
+    // The first missed occurrence represents all that are older than a minute.
     [MisfirePolicy.ONCE, [1, ...range(60, 120)]],
     [MisfirePolicy.SKIP, range(60, 120)],
-  ])("makes up for what was missed as the policy says (%s)", async (misfire, expected) => {
+  ])("handles missed occurrences according to the misfire policy (%s)", async (misfire, expected) => {
     log.put({ misfire }, START + SECOND);
     await pass(120);
 
@@ -138,7 +139,7 @@ describe("the clock of the schedules", () => {
     expect(log.occurrences()).toEqual(expected);
   });
 
-  test("submits nothing while paused, and nothing that has no time any more", async () => {
+  test("submits nothing for a paused or finished schedule", async () => {
     log.put({ name: "paused", paused: true }, undefined);
     log.put({ name: "over" }, undefined);
     log.elect();
@@ -148,7 +149,7 @@ describe("the clock of the schedules", () => {
     expect(log.fires).toEqual([]);
   });
 
-  test("submits nothing of a schedule whose change is on its way", async () => {
+  test("submits nothing for a schedule while a change to it is in flight", async () => {
     log.put({}, START + SECOND);
     log.put({ name: "other" }, START + SECOND);
     const clock = log.elect();
@@ -163,7 +164,7 @@ describe("the clock of the schedules", () => {
     expect(log.occurrences("other")).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
   });
 
-  test("submits nothing again where a change that is on its way changes nothing", async () => {
+  test("does not resubmit an occurrence after a change that has no effect", async () => {
     log.put({}, START + SECOND);
     const proposed: Fire[] = [];
     const clock = log.elect((fire) => {
@@ -181,7 +182,7 @@ describe("the clock of the schedules", () => {
     expect(proposed.map(({ command }) => (command.firedAtMs - START) / SECOND)).toEqual([1, 2]);
   });
 
-  test("ignores a note of an older revision", () => {
+  test("ignores a fire command for an older revision", () => {
     log.put({}, START + SECOND);
     log.put({ cron: "*/5 * * * * *" }, START + 5 * SECOND);
 
@@ -193,7 +194,7 @@ describe("the clock of the schedules", () => {
     expect(log.table.get("s")).toMatchObject({ fired: 0, nextAtMs: START + 5 * SECOND });
   });
 
-  test("waits while the log takes nothing, and makes up for it", async () => {
+  test("waits while the log is backed up, and then catches up", async () => {
     log.put({}, START + SECOND);
     log.waiting = 1_000;
     log.elect();
@@ -206,7 +207,7 @@ describe("the clock of the schedules", () => {
     expect(log.occurrences()).toEqual([1, 2, 3, 4]);
   });
 
-  test("keeps a long list of schedules on time", async () => {
+  test("fires many schedules on time", async () => {
     const names = Array.from({ length: 500 }, (_, at) => `s${at}`);
     for (const name of names) log.put({ name, cron: "0 * * * * *" }, START + 60 * SECOND);
     log.elect();
@@ -226,7 +227,7 @@ describe("occurrences with a unique key", () => {
     log.apply({ $case: "resolveOccurrences", value: { resolutions } });
   }
 
-  test("are counted once, when they are resolved, also after a snapshot", async () => {
+  test("are counted once when they are resolved, even after a snapshot", async () => {
     log.put({ task }, START + SECOND);
     log.elect();
     await pass(2);

@@ -5,7 +5,7 @@ const entry = (index: number) => ({ index, term: 1, batch: undefined });
 const KIB = 1024;
 
 describe("decoded entries", () => {
-  it("keep the newest within their bound of bytes", () => {
+  it("keep the newest within the byte limit", () => {
     const decoded = new DecodedEntries(10 * KIB);
     for (let index = 1; index <= 100; index += 1) decoded.push(entry(index), 3 * KIB);
     const held = Array.from({ length: 100 }, (_, at) => at + 1).filter((index) =>
@@ -14,14 +14,14 @@ describe("decoded entries", () => {
     expect(held).toEqual([98, 99, 100]);
   });
 
-  it("hold many entries that weigh little, and no more than the bound of those", () => {
+  it("limit the number of empty entries too", () => {
     const decoded = new DecodedEntries(10 * KIB);
     for (let index = 1; index <= 1_000; index += 1) decoded.push(entry(index), 0);
     expect(decoded.get(961)).toBeDefined();
     expect(decoded.get(960)).toBeUndefined();
   });
 
-  it("keep the newest one whatever it weighs", () => {
+  it("keep the newest entry regardless of its size", () => {
     const decoded = new DecodedEntries(10 * KIB);
     decoded.push(entry(1), 1);
     decoded.push(entry(2), 100 * KIB);

@@ -1,4 +1,4 @@
-// What every node remembers of submissions, most of it as bytes: nobody can tell the difference.
+// Tests each node's cache of submitted tasks. Most are stored as bytes, which must be invisible to callers.
 import { describe, expect, test } from "vitest";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
@@ -8,7 +8,7 @@ import { NOW_MS, operation, runningTask, taskDefinition } from "../../support/qu
 
 const MIB = 1024 * 1024;
 
-/** More than is kept decoded. */
+/** More tasks than the cache keeps decoded. */
 const many = Array.from({ length: 3_000 }, (_, at) =>
   taskDefinition(`täsk ${at}`, {
     data: JSON.stringify({ at, text: "ü".repeat(at % 200) }),
@@ -18,8 +18,8 @@ const many = Array.from({ length: 3_000 }, (_, at) =>
 );
 const groups = Array.from({ length: 100 }, (_, at) => many.slice(at * 30, at * 30 + 30));
 
-describe("the cache of definitions", () => {
-  test("gives each task as it was submitted, by its id and by its key, however old", () => {
+describe("the definition cache", () => {
+  test("returns each task unchanged, by id and by key, regardless of age", () => {
     const cache = new DefinitionCache(100 * MIB);
     for (const tasks of groups) cache.add(tasks);
 
@@ -28,7 +28,7 @@ describe("the cache of definitions", () => {
     expect(keyed.map((task) => cache.ofKey(task.idempotencyKey, NOW_MS))).toStrictEqual(keyed);
   });
 
-  test("forgets the oldest submissions first, as a whole, and stays within its bound", () => {
+  test("evicts whole submissions, oldest first, to stay within its limit", () => {
     const cache = new DefinitionCache(MIB);
     for (const tasks of groups) cache.add(tasks);
 
@@ -39,7 +39,7 @@ describe("the cache of definitions", () => {
     expect((100 - first) * 30).toBeLessThan(MIB / 400);
   });
 
-  test("leaves a task as it was that is submitted again, beside one that is new", () => {
+  test("ignores a resubmitted task but adds a new one from the same submission", () => {
     const cache = new DefinitionCache(MIB);
     cache.add([taskDefinition("a", { data: "1" })]);
     cache.markEnded("a");
@@ -52,7 +52,7 @@ describe("the cache of definitions", () => {
     ]);
   });
 
-  test("finds a submission wherever it stands in an entry of the log", () => {
+  test("finds a submission at any position in a log entry", () => {
     const [first = [], second = [], third = []] = groups;
     const commands: CommandBatch["commands"] = [
       { kind: { $case: "finish", value: { outcomes: [] } } },

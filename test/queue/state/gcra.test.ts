@@ -1,4 +1,4 @@
-// The rate limit: never more in any window than it says, and never less than it allows.
+// Tests that the rate limit is never exceeded in any window, and that the full rate is reachable.
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { RateLimit } from "../../../src/gen/mesh/v1/queue.js";
@@ -11,7 +11,7 @@ import {
 } from "../../../src/queue/state/gcra.js";
 import { NOW_MS } from "../../support/queue-fixtures.js";
 
-/** Times of the starts of a queue that has always something to start, looked at at these times. */
+/** Returns the start times of a queue that always has a backlog and is polled at `looksMs`. */
 function startsOf(limit: RateLimit, looksMs: readonly number[], from = UNUSED_RATE): number[] {
   const starts: number[] = [];
   let state: RateState = from;
@@ -44,13 +44,13 @@ describe("a rate limit", () => {
     ["2,000 a second, faster than the clock", { count: 2_000, perMs: 1_000, burst: 200 }, 2_199],
     ["1 an hour", { count: 1, perMs: 3_600_000, burst: 1 }, 1],
     ["5 a second, all 5 at once", { count: 5, perMs: 1_000, burst: 5 }, 9],
-  ])("lets start in its first second: %s", (_what, limit, expected) => {
+  ])("allows the expected starts in its first second: %s", (_what, limit, expected) => {
     const starts = startsOf(limit, milliseconds(NOW_MS, NOW_MS + 1_000));
 
     expect(Math.abs(starts.length - expected)).toBeLessThanOrEqual(1);
   });
 
-  test("spaces starts evenly, to the millisecond, for ever", () => {
+  test("spaces starts evenly, to the millisecond, without drift", () => {
     const limit = { count: 3, perMs: 100, burst: 1 };
 
     const starts = startsOf(limit, milliseconds(NOW_MS, NOW_MS + 30_000));
@@ -60,7 +60,7 @@ describe("a rate limit", () => {
     );
   });
 
-  test("is kept in every window, whenever anyone looks, and a window without starts saves a burst", () => {
+  test("holds in every window for any polling times, allowing for the burst", () => {
     const waits = fc.array(fc.integer({ min: 0, max: 100 }), { maxLength: 40 });
     fc.assert(
       fc.property(limits, waits, (limit, steps) => {
@@ -81,7 +81,7 @@ describe("a rate limit", () => {
     );
   });
 
-  test("gives all that it allows to a queue that is looked at as soon as it may start", () => {
+  test("reaches its full rate if polled as soon as each start is allowed", () => {
     fc.assert(
       fc.property(limits, (limit) => {
         let state: RateState = UNUSED_RATE;
@@ -96,7 +96,7 @@ describe("a rate limit", () => {
     );
   });
 
-  test("that is set anew counts what was used, and no wait of the old one outlives it", () => {
+  test("that is changed counts past starts, but drops the old limit's wait", () => {
     const slow = { count: 1, perMs: 3_600_000, burst: 1 };
     const fast = { count: 10, perMs: 1_000, burst: 1 };
     const used = afterStart(slow, UNUSED_RATE, NOW_MS);

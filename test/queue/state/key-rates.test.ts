@@ -1,4 +1,4 @@
-// Per-key rate state is replicated and bounded.
+// Tests that per-key rate state is replicated and bounded.
 import { expect, test } from "vitest";
 import { KeyRates, MAX_RATED_KEYS } from "../../../src/queue/state/key-rates.js";
 import { NOW_MS } from "../../support/queue-fixtures.js";

@@ -14,7 +14,7 @@ const activate = (version: number): CommandBatch => ({
   commands: [{ kind: { $case: "activateVersion", value: { version } } }],
 });
 
-test("a mesh speaks the first version until a later one is decided, and never goes back", () => {
+test("the mesh version is 1 until a later one is activated, and never decreases", () => {
   const version = new MeshVersion();
   expect(version.active).toBe(1);
 
@@ -24,7 +24,7 @@ test("a mesh speaks the first version until a later one is decided, and never go
   expect(version.active).toBe(SPOKEN_VERSION);
 });
 
-test("an entry of a later version is refused by name, with what to do", () => {
+test("an entry of a later version is rejected with an error that names the fix", () => {
   const apply = (): void => new MeshVersion().apply(7, activate(SPOKEN_VERSION + 1));
 
   expect(apply).toThrow(VersionTooNew);
@@ -32,15 +32,15 @@ test("an entry of a later version is refused by name, with what to do", () => {
   expect(apply).toThrow("start the release that wrote it, or a later one");
 });
 
-test("a command that this release does not know is not passed over", () => {
-  // Field 500 of a command, empty: what a later release may write.
+test("an unknown command is rejected, not skipped", () => {
+  // A command with an empty field 500, as a later release might write.
   const batch = CommandBatch.decode(Buffer.from([0x12, 0x03, 0xa2, 0x1f, 0x00]));
 
   expect(batch.commands).toHaveLength(1);
   expect(() => new MeshVersion().apply(3, batch)).toThrow(VersionTooNew);
 });
 
-test("a snapshot of a later version is refused, one that has none is of the first", () => {
+test("a snapshot of a later version is rejected, and one without a version is version 1", () => {
   const version = new MeshVersion();
   const read = (): number => understood(SPOKEN_VERSION + 1, "the snapshot");
   expect(read).toThrow("the snapshot uses version");
@@ -50,7 +50,7 @@ test("a snapshot of a later version is refused, one that has none is of the firs
   expect(version.active).toBe(1);
 });
 
-test("before the second version a task has no parent, and is refused with metadata", () => {
+test("before version 2, a task's parent is dropped and its metadata is rejected", () => {
   const child = taskDefinition("t1", { parent: "t0" });
   const marked = taskDefinition("t1", { metadata: { order: "1042" } });
 

@@ -1,4 +1,4 @@
-// What the leader made is what it applies, and only where it is what was committed.
+// Tests that the leader reuses a proposed batch only if that entry was committed.
 import { expect, test } from "vitest";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
@@ -27,7 +27,7 @@ test("the machine applies the batch that was proposed, without decoding it", () 
   expect(machine.drains.get("n1")).toBeDefined();
 });
 
-test("the machine applies what was committed where another leader's entry took the place", () => {
+test("the machine applies the committed entry if another leader replaced the proposal", () => {
   const machine = new QueueMachine();
   machine.proposed({ index: 1, term: 1, batch: drain("n1") });
 

@@ -1,4 +1,5 @@
-// What every node makes of the log: the table, the definitions, the newest time, and who is told.
+// Tests the state that every node derives from the log: assignments, definitions, the latest time and
+// notifications.
 import { describe, expect, test } from "vitest";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import {
@@ -41,7 +42,7 @@ const assign = (id: string): Kind => ({
 });
 
 describe("the queue's state machine", () => {
-  test("tells of every entry once and in order, of those without commands too", () => {
+  test("reports every entry once and in order, including those without commands", () => {
     const machine = new QueueMachine();
     const told: AppliedEntry[] = [];
     const stop = machine.onApplied((applied) => told.push(applied));
@@ -58,7 +59,7 @@ describe("the queue's state machine", () => {
     expect(machine.table.get("a")?.fence).toBe(2);
   });
 
-  test("knows the newest time in the log, so that a new leader's clock is not behind it", () => {
+  test("tracks the latest time in the log, so that a new leader's clock is not behind it", () => {
     const machine = new QueueMachine();
 
     machine.apply([entry(1, NOW_MS + 5, submit("a")), entry(2, NOW_MS, submit("b")), noop(3)]);
@@ -66,7 +67,7 @@ describe("the queue's state machine", () => {
     expect(machine.lastAtMs).toBe(NOW_MS + 5);
   });
 
-  test("remembers that a task has ended, also where it may run again: Redis alone knows", () => {
+  test("keeps a task marked as finished after a retry, whose outcome only Redis knows", () => {
     const machine = new QueueMachine();
     machine.apply([
       entry(1, NOW_MS, submit("a")),
@@ -96,7 +97,7 @@ describe("the queue's state machine", () => {
     expect(ids.filter((id) => machine.definitions.mayBeRemoved(id))).toEqual(["before"]);
   });
 
-  test("keeps the entries that it proposed itself, those of late only", () => {
+  test("keeps only its own recently proposed entries", () => {
     const machine = new QueueMachine();
     const batch = { atMs: NOW_MS, commands: [] };
 
@@ -111,7 +112,7 @@ describe("the queue's state machine", () => {
     expect(machine.recent(20_000)).toBeUndefined();
   });
 
-  test("goes on from a snapshot as the one that gave it, whose tables are ahead of its tasks", async () => {
+  test("matches the source after restoring a snapshot whose tables are ahead of its tasks", async () => {
     const entries = [
       entry(1, NOW_MS, submit("a"), submit("b"), submit("c")),
       entry(2, NOW_MS + 1, assign("a")),
@@ -142,7 +143,7 @@ describe("the queue's state machine", () => {
     { $case: "cancel", value: { taskIds: ["a"] } },
     { $case: "overdue", value: { taskIds: ["a"] } },
   ])(
-    "learns of the end of a task that the tables of a snapshot know already ($$case)",
+    "marks a task as finished even if the snapshot's tables already reflect it ($$case)",
     async (end) => {
       const entries = [entry(1, NOW_MS, submit("a")), entry(2, NOW_MS, end)];
       const giver = new QueueMachine();
@@ -159,7 +160,7 @@ describe("the queue's state machine", () => {
     },
   );
 
-  test("refuses a snapshot of another format, or one with a table that it does not know", async () => {
+  test("rejects a snapshot with an unknown format or table", async () => {
     const image = new QueueMachine().tableImage();
     const machine = new QueueMachine();
 
@@ -170,7 +171,7 @@ describe("the queue's state machine", () => {
     await expect(newer).rejects.toThrow("of-tomorrow");
   });
 
-  test("is as it was where a snapshot is refused for its last table, or has no end", async () => {
+  test("is unchanged if a snapshot's last table is corrupt or its end is missing", async () => {
     const giver = new QueueMachine();
     giver.apply([entry(1, NOW_MS, submit("a"), assign("a"))]);
     const image = giver.tableImage();
@@ -190,7 +191,7 @@ describe("the queue's state machine", () => {
     expect(machine.appliedIndex).toBe(1);
   });
 
-  test("tells of an assignment that contradicts another, lets the first stand, and goes on", () => {
+  test("reports a conflicting assignment, keeps the first and continues", () => {
     const contradictions: string[] = [];
     const machine = new QueueMachine(undefined, (text) => contradictions.push(text));
 
@@ -212,7 +213,7 @@ function snapshotMeta(index: number): SnapshotMeta {
   return { index: logIndex(index), term: term(2), membership, sizeBytes: 0, checksum: 0 };
 }
 
-/** In chunks that end anywhere. */
+/** Yields a snapshot in chunks that ignore frame boundaries. */
 async function* snapshotOf(
   { tableIndex, lastAtMs, frames }: TableImage,
   redisIndex: number,

@@ -1,4 +1,4 @@
-// What is set for queues: the same on every node, bounded, and whole after a snapshot.
+// Tests that queue settings are deterministic, bounded and preserved by snapshots.
 import { describe, expect, test } from "vitest";
 import type { CommandBatch, ConfigureQueueCommand } from "../../../src/gen/mesh/v1/command.js";
 import { QueueRecord } from "../../../src/gen/mesh/v1/queue.js";
@@ -33,8 +33,8 @@ const starts = (queue: string, count: number) =>
   });
 const RATE = { count: 10, perMs: 1_000, burst: 1 };
 
-describe("the table of queues", () => {
-  test("changes what a command names and leaves the rest", () => {
+describe("the queue table", () => {
+  test("changes only the fields that a command sets", () => {
     const table = new QueueTable();
     const limits = { concurrency: 3, rate: RATE, weight: 2 };
 
@@ -46,7 +46,7 @@ describe("the table of queues", () => {
     expect(table.isPaused("other")).toBe(false);
   });
 
-  test("keeps nothing of a queue that is as any other", () => {
+  test("stores nothing for a queue with default settings", () => {
     const table = new QueueTable();
     table.configure(change("mail", { paused: true, limits: { ...NO_LIMITS, rate: RATE } }), NOW_MS);
     table.configure(change("mail", { limits: NO_LIMITS }), NOW_MS);
@@ -58,7 +58,7 @@ describe("the table of queues", () => {
     expect(table.nextStartMs("mail")).toBe(0);
   });
 
-  test("counts starts against the rate of their queue alone", () => {
+  test("counts starts only against their own queue's rate", () => {
     const table = new QueueTable();
     table.apply(
       entry({
@@ -74,7 +74,7 @@ describe("the table of queues", () => {
     expect(table.nextStartMs("other")).toBe(0);
   });
 
-  test("goes on from a snapshot exactly where it was", () => {
+  test("continues identically after a snapshot restore", () => {
     const table = new QueueTable();
     const limits = { concurrency: 0, rate: { count: 3, perMs: 100, burst: 1 }, weight: 7 };
     table.configure(change("mail", { limits }), NOW_MS);
@@ -92,7 +92,7 @@ describe("the table of queues", () => {
     expect(restored.get("gone")).toBeUndefined();
   });
 
-  test("takes no more queues than its bound, and still changes those that it has", () => {
+  test("adds no queue beyond its limit, but still changes existing ones", () => {
     const table = new QueueTable();
     for (let at = 0; at <= MAX_CONFIGURED_QUEUES; at += 1) {
       table.configure(change(`q${at}`, { paused: true }), NOW_MS);

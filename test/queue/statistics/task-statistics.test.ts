@@ -1,4 +1,4 @@
-// The last hour of tasks, as a node counts it from the entries that it applies.
+// Tests the last hour's task statistics, which a node computes from applied entries.
 import { describe, expect, test } from "vitest";
 import type { Finish } from "../../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
@@ -35,7 +35,7 @@ function started(): TaskStatistics {
   return statistics;
 }
 
-/** The sums of what was counted while the node led, over all queues and types. */
+/** Sums the counts recorded while the node was the leader, over all queues and types. */
 function ledCounts(statistics: TaskStatistics): Record<string, number> {
   const sums: Record<string, number> = {};
   for (const { tally } of statistics.led()) {
@@ -46,8 +46,8 @@ function ledCounts(statistics: TaskStatistics): Record<string, number> {
   return sums;
 }
 
-describe("the last hour of tasks", () => {
-  test("has what was counted in each step, once the step is over", () => {
+describe("task statistics", () => {
+  test("report each step's counts once the step is over", () => {
     const statistics = started();
     statistics.applied([submitted(), submitted("mail", "send")], NOW_MS + 1);
     statistics.applied([completed(5)], NOW_MS + STEP_MS);
@@ -74,7 +74,7 @@ describe("the last hour of tasks", () => {
     ]);
   });
 
-  test("knows nothing of the time before the node followed the log, or that a snapshot took", () => {
+  test("are unknown for time before the node followed the log or skipped by a snapshot", () => {
     const statistics = started();
     statistics.applied([submitted()], NOW_MS + STEP_MS);
     statistics.skippedTo(NOW_MS + 3 * STEP_MS);
@@ -87,7 +87,7 @@ describe("the last hour of tasks", () => {
     expect(queues.at(-1)?.submitted.slice(-6)).toEqual([NaN, NaN, NaN, NaN, 0, 1]);
   });
 
-  test("tells how long tasks waited and ran, within 5 %", () => {
+  test("report wait and run times to within 5%", () => {
     const statistics = started();
     const changes = Array.from({ length: 100 }, (_, at): QueueChange[] => [
       { kind: "assigned", running: running(at < 95 ? 20 : 3_000) },
@@ -106,7 +106,7 @@ describe("the last hour of tasks", () => {
     expect(error(all?.runningMs?.p95.at(-1), 700)).toBeLessThan(0.05);
   });
 
-  test("keeps an hour, and forgets what is older", () => {
+  test("keep one hour and discard older data", () => {
     const statistics = started();
     statistics.applied([submitted("old")], NOW_MS + 1);
     statistics.applied([submitted("new")], NOW_MS + 3_600_000);
@@ -119,7 +119,7 @@ describe("the last hour of tasks", () => {
     expect(queues.map(({ name }) => name)).toEqual(["new"]);
   });
 
-  test("has how many tasks there were in a step, and nothing where nobody looked", () => {
+  test("report sampled depths, and NaN for steps without a sample", () => {
     const statistics = started();
     const depth = { pending: 4, running: 1, scheduled: 0, dead: 2, oldestWaitingMs: 30 };
     const depths = {
@@ -136,7 +136,7 @@ describe("the last hour of tasks", () => {
     expect(queues.map(({ name, dead }) => [name, dead.at(-2)])).toEqual([["mail", 2]]);
   });
 
-  test("answers as far back as it is asked", () => {
+  test("cover the requested window", () => {
     const statistics = started();
     statistics.applied([submitted()], NOW_MS + 9 * STEP_MS);
 
@@ -146,7 +146,7 @@ describe("the last hour of tasks", () => {
     expect(fromMs).toBe(NOW_MS + 6 * STEP_MS);
   });
 
-  test("tells a bounded number of queues apart; an idle one gives way after an hour", () => {
+  test("track a limited number of queues, and evict one that is idle for an hour", () => {
     const statistics = started();
     const names = Array.from({ length: MAX_QUEUES + 3 }, (_, at) => `q${at}`);
     statistics.applied(
@@ -167,8 +167,8 @@ describe("the last hour of tasks", () => {
   });
 });
 
-describe("the totals of a node", () => {
-  test("count what it has led to, so that those of all nodes add up", () => {
+describe("a node's totals", () => {
+  test("count only while it leads, so that all nodes' totals can be summed", () => {
     const statistics = started();
     statistics.applied([submitted()], NOW_MS);
     const error = { name: "Error", message: "no", stack: "" };
