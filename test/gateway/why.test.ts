@@ -1,4 +1,4 @@
-// What the gateway makes of the mesh's answer to why a task stands where it does.
+// Tests how the gateway translates the mesh's explanation of a task's status.
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import { reason } from "../../src/queue/why/reason.js";
@@ -19,7 +19,7 @@ async function submitted(): Promise<string> {
 }
 
 describe("GET /tasks/{id}/why", () => {
-  it("shows of each reason what it is about, and no more", async () => {
+  it("includes only the fields relevant to each reason", async () => {
     const id = await submitted();
     const plain = {
       id: "n1",
@@ -82,7 +82,7 @@ describe("GET /tasks/{id}/why", () => {
     });
   });
 
-  it.each(["no-id", "01ARZ3NDEKTSV4RRFFQ69G5FAV"])("of %s is 404", async (id) => {
+  it.each(["no-id", "01ARZ3NDEKTSV4RRFFQ69G5FAV"])("returns 404 for %s", async (id) => {
     const response = await get(`/tasks/${id}/why`);
 
     expect([response.statusCode, response.json()]).toMatchObject([404, { code: "not_found" }]);

@@ -80,7 +80,7 @@ describe("Ctrl+C during start-up", { timeout: TIMEOUT_MS }, () => {
     expect(readdirSync(userRedisDirectory(bare))).toEqual([]);
   });
 
-  test("stops `up` while a proxy that it was told to use never responds", async (context) => {
+  test("stops `up` while its configured proxy never responds", async (context) => {
     if (findRedisServer() === undefined) context.skip("redis-server is missing");
     const proxy = createServer((socket) => socket.on("error", () => undefined).resume());
     await once(proxy.listen(0, "127.0.0.1"), "listening");
@@ -156,7 +156,7 @@ describe("a package without a build", () => {
     return ended(spawn(process.execPath, [path.join(home, "src/bootstrap", name)], { env }));
   }
 
-  test("says how to reinstall it", async () => {
+  test("explains how to reinstall it", async () => {
     expect((await runScript("taskmesh.mjs", {})).stderr).toContain("--ignore-scripts=false");
   });
 

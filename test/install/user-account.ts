@@ -85,7 +85,7 @@ export class UserAccount {
     return bin;
   }
 
-  /** Creates a directory in the home that the user owns. */
+  /** Creates a directory that the user owns in the home directory. */
   directory(name: string): string {
     const directory = path.join(this.home, name);
     mkdirSync(directory, { recursive: true });

@@ -130,7 +130,7 @@ describe.each(EXERCISES)("$name", ({ name }) => {
   const mistakes = MISTAKES.filter((mistake) => mistake.name === name);
   if (mistakes.length === 0) throw new Error(`add a classic mistake for "${name}"`);
 
-  test.each(mistakes)("$mistake breaks $breaks", async ({ edit, breaks }) => {
+  test.each(mistakes)("$mistake violates $breaks", async ({ edit, breaks }) => {
     const { property, trace } = await failureOf(withRealCode(directory, name, edit));
 
     expect(property.name).toBe(breaks);

@@ -1,4 +1,4 @@
-// Entry of `npm run lab`: sets up a fresh clone, then bundles and runs main.ts.
+// The entry point of `npm run lab`. Sets up a fresh clone, then bundles and runs main.ts.
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -22,7 +22,7 @@ await build({
   external: [/^rolldown/, "typescript"],
   plugins: [
     {
-      // It finds the repository from its own location.
+      // setup.mjs finds the repository from its own location, so it cannot be bundled.
       name: "setup-stays-in-place",
       resolveId: (id) => (id.endsWith("/setup.mjs") ? { id: setupUrl, external: true } : null),
     },

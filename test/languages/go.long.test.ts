@@ -1,4 +1,4 @@
-// The worker in Go is built as its first comment says, and runs the tasks of a mesh.
+// Builds the example Go worker as its header comment describes, and runs it against a mesh.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -13,10 +13,10 @@ import { waitFor } from "../support/wait-for.js";
 
 const example = path.join(packageRoot, "docs/examples/go-worker");
 const buf = path.join(packageRoot, "node_modules/.bin/buf");
-/** Go builds what makes the messages, and gRPC. */
+/** Go also has to compile the protobuf generator and gRPC. */
 const BUILD_MS = 600_000;
 
-// What is not on the machine is not fetched: `.ci/run` does that.
+// Do not download missing modules or toolchains. `.ci/run` does that.
 const inExample = (...command: string[]) =>
   runProgram("env", ["-C", example, "GOPROXY=off", "GOTOOLCHAIN=local", ...command]);
 
@@ -146,7 +146,7 @@ test("a worker aborts its task when the lease expires while no node is running",
   await logs("aborted: the lease had run out");
 });
 
-test("the worker in Go runs tasks", async () => {
+test("the Go worker runs tasks", async () => {
   const mesh = await meshWith(undefined);
   await startWorker(mesh.addressOf("n1"));
 

@@ -1,4 +1,4 @@
-// What a mesh refuses says what is wrong and what there is, over gRPC and over HTTP alike.
+// Tests that gRPC and HTTP rejections explain the error and list the valid options.
 import { Metadata, status } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { UnaryStub } from "../../src/rpc/transport/unary-client.js";
@@ -13,7 +13,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-/** Message of the refusal that a call gets, which is the caller's fault. */
+/** Returns the message of a call's INVALID_ARGUMENT error. */
 function refused<Request, Response>(
   stub: UnaryStub<Request, Response>,
   request: Request,
@@ -29,7 +29,7 @@ function refused<Request, Response>(
 
 const everything = ListTasksRequest.decode(new Uint8Array());
 
-test("a status that no version of this one knows is refused", async () => {
+test("an unknown status is rejected", async () => {
   const { tasks } = mesh.at(await mesh.follower());
 
   const message = await refused(tasks.listTasks.bind(tasks), { ...everything, status: 99 });
@@ -37,7 +37,7 @@ test("a status that no version of this one knows is refused", async () => {
   expect(message).toBe("status 99 is not a valid mesh.v1.TaskStatus");
 });
 
-test("what no queue is called is refused wherever a queue is asked for", async () => {
+test("an invalid queue name is rejected by every call that takes one", async () => {
   const { tasks, queues } = mesh.at(await mesh.follower());
   const rule = /must be 1 to 63 letters/;
 
@@ -48,7 +48,7 @@ test("what no queue is called is refused wherever a queue is asked for", async (
   expect((await mesh.http.call("GET", "/queues/a%20b")).status).toBe(422);
 });
 
-test("leadership is not handed to who cannot lead, and the answer says why", async () => {
+test("a transfer to an ineligible node is rejected with the reason", async () => {
   const leader = await mesh.leader();
   const transfer = async (to: string) => {
     const { status, body } = await mesh.http.call<ProblemView>("POST", "/cluster/transfer", { to });
@@ -65,7 +65,7 @@ test("leadership is not handed to who cannot lead, and the answer says why", asy
   ]);
 });
 
-test("a type that no node handles is refused with those that there are", async () => {
+test("an unhandled type is rejected with the list of known types", async () => {
   const { status, body } = await mesh.http.call<ProblemView>("POST", "/tasks", { type: "proces" });
 
   expect(status).toBe(422);
@@ -75,7 +75,7 @@ test("a type that no node handles is refused with those that there are", async (
 });
 
 test.each(["/tasks", "/tasks/batch"])(
-  "POST %s rejects wait and names the request that takes it",
+  "POST %s rejects wait and names the request that supports it",
   async (path) => {
     const { status, body } = await mesh.http.call<ProblemView>("POST", `${path}?wait=10`, {
       type: "process",

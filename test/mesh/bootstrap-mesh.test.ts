@@ -1,5 +1,5 @@
-// How nodes come to be one mesh, and stay one: at once, later, after the registry was wiped, and not
-// with the registry of another mesh.
+// Tests that nodes bootstrap exactly one mesh, join later, survive a wiped registry and reject another mesh's
+// registry.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { GetClusterResponse } from "../../src/gen/mesh/v1/cluster_service.js";
@@ -15,14 +15,14 @@ function clusterAt(mesh: TestMesh, id: string): Promise<GetClusterResponse> {
   });
 }
 
-describe("five nodes that start at once on an empty Redis", () => {
+describe("five nodes that start simultaneously on an empty Redis", () => {
   let mesh: TestMesh;
   beforeAll(async () => {
     mesh = await startMesh({ nodes: 5 });
   }, 60_000);
   afterAll(() => mesh.close(), 60_000);
 
-  test("form exactly one mesh, with one leader and all of them in it", async () => {
+  test("form exactly one mesh with one leader and all five as members", async () => {
     await waitFor("all nodes agree", async () => {
       const views = await Promise.all([...mesh.nodes.keys()].map((id) => clusterAt(mesh, id)));
       const meshes = new Set(views.map(({ meshId }) => meshId));
@@ -34,7 +34,7 @@ describe("five nodes that start at once on an empty Redis", () => {
     expect(members.map(({ id }) => id).sort()).toEqual(["n1", "n2", "n3", "n4", "n5"]);
   });
 
-  test("write themselves into the registry again when it is wiped, and go on", async () => {
+  test("register again and continue when the registry is wiped", async () => {
     const { meshId } = await clusterAt(mesh, "n1");
     await mesh.redis.flush();
 
@@ -50,7 +50,7 @@ describe("five nodes that start at once on an empty Redis", () => {
     expect(await mesh.http.ended(id)).toMatchObject({ status: "completed" });
   });
 
-  test("are joined by a sixth, which learns the log and runs tasks", async () => {
+  test("are joined by a sixth, which replicates the log and runs tasks", async () => {
     await mesh.startNode("n6");
     await mesh.whole(6);
 
@@ -77,7 +77,7 @@ describe("a node with the state of one mesh", () => {
     await other.close();
   }, 60_000);
 
-  test("refuses the registry of another, and says in one line which is which", async () => {
+  test("rejects another mesh's registry and names both meshes in one line", async () => {
     const { meshId } = await clusterAt(own, "n1");
     const { meshId: otherId } = await clusterAt(other, "n1");
     await own.stopNode("n1");

@@ -1,4 +1,4 @@
-// Many tasks at a time on a mesh of real nodes: found, counted, and changed by filter or id.
+// Tests finding, counting and changing tasks in bulk, by filter or ID, on a real mesh.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { ProblemView, TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -23,7 +23,7 @@ afterAll(() => mesh.close(), 60_000);
 
 const act = (body: object) => mesh.http.expectOk<Done>("POST", "/tasks/actions", body);
 
-/** So many tasks of a queue that takes none. */
+/** Pauses a queue and submits `count` tasks to it. */
 async function waiting(queue: string, count: number): Promise<readonly TaskView[]> {
   await mesh.http.expectOk("POST", `/queues/${queue}/pause`);
   const tasks: TaskView[] = [];
@@ -35,7 +35,7 @@ async function waiting(queue: string, count: number): Promise<readonly TaskView[
 const statusesOf = async (queue: string) =>
   (await mesh.http.tasksOf(queue)).map(({ status }) => status);
 
-test("tasks are counted, then cancelled by filter, page by page; the others are left alone", async () => {
+test("counts matching tasks, cancels them page by page and leaves the others alone", async () => {
   await waiting("cancelled", 5);
   await waiting("kept", 1);
   const filter = { queue: "cancelled", q: "ORDER" };
@@ -52,7 +52,7 @@ test("tasks are counted, then cancelled by filter, page by page; the others are 
   expect(await statusesOf("kept")).toEqual(["pending"]);
 });
 
-test("a call that is repeated with its key changes no more tasks and is told the same", async () => {
+test("a call repeated with the same key changes nothing more and returns the same response", async () => {
   await waiting("repeated", 4);
   const body = { action: "cancel", filter: { queue: "repeated" }, limit: 2 };
   const call = (asked: object) =>
@@ -70,7 +70,7 @@ test("a call that is repeated with its key changes no more tasks and is told the
   expect(other).toMatchObject({ status: 422, body: { code: "key_reused" } });
 });
 
-test("a filter runs the cancelled ones again where it names them, ids do so by themselves", async () => {
+test("cancelled tasks are retried by ID, or by a filter that names their status", async () => {
   const [one, two] = await waiting("again", 2);
   const filter = { queue: "again" };
   await act({ action: "cancel", filter });
@@ -131,7 +131,7 @@ test.each([
   [{ action: "retry", ids: [] }, "ids"],
   [{ action: "retry", filter: {}, descendants: true }, "descendants"],
   [{ action: "retry", filter: {}, cursor: "x" }, "cursor"],
-])("%j is refused and names %s", async (body, field) => {
+])("%j is rejected and names %s", async (body, field) => {
   const answer = await mesh.http.call<ProblemView>("POST", "/tasks/actions", body);
 
   expect(answer).toMatchObject({ status: 422, body: { field } });

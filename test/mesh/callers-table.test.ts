@@ -1,5 +1,5 @@
-// Who may make which call of a mesh that has certificates and tokens: the tables are made from the methods and routes
-// that there are, so that a new one is in them.
+// Tests authorization for every call of a mesh with certificates and tokens. The tables are generated from the
+// existing methods and routes, so new ones are covered automatically.
 import { Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { GRPC_RIGHTS } from "../../src/security/access/grpc-calls.js";
@@ -17,7 +17,7 @@ const NODE = { role: "node", id: "n1" } as const;
 const CLIENT = { role: "client" } as const;
 const HOLDERS: readonly Holder[] = [NODE, { role: "gateway" }, CLIENT];
 
-/** As docs/operations/security.md has it: what each role may do, and whose certificate counts where there are tokens. */
+/** The rights of each role and certificate when tokens are enabled, as in docs/operations/security.md. */
 const MAY: Readonly<Record<string, readonly string[]>> = {
   nothing: ["public"],
   "a wrong token": ["public"],
@@ -64,7 +64,7 @@ describe("a mesh with certificates and tokens", () => {
     tokens.remove();
   });
 
-  test("lets each caller make the calls of gRPC that are his, and no other one", async () => {
+  test("allows each caller exactly its permitted gRPC calls", async () => {
     const paths = [...grpcMethods().keys()];
     const seen: Record<string, unknown> = {};
     const expected: Record<string, unknown> = {};
@@ -92,7 +92,7 @@ describe("a mesh with certificates and tokens", () => {
     expect(seen).toEqual(expected);
   }, 120_000);
 
-  test("lets each caller make the calls of HTTP that are his, and no other one", async () => {
+  test("allows each caller exactly its permitted HTTP calls", async () => {
     const { calls } = await mesh.http.expectOk<{ readonly calls: string[] }>("GET", "/");
     const senders: Record<string, Fetch> = {};
     for (const [who, { holder = CLIENT }] of Object.entries(shown)) {
@@ -109,7 +109,7 @@ describe("a mesh with certificates and tokens", () => {
       const answers = Object.entries(shown).map(async ([who, { token }]) => {
         const headers = token === undefined ? {} : { authorization: `Bearer ${token}` };
         const ended = new AbortController();
-        // No call takes this field, so that nothing is done by those who are let in.
+        // No call accepts this field, so authorized requests have no effect.
         const url = `${mesh.http.url}${path.replaceAll(/{\w+}/g, "x")}?none=1`;
         const answer = await senders[who]?.(url, { method, headers, signal: ended.signal });
         const code = answer?.headers.get("content-type")?.includes("problem+json")
@@ -134,7 +134,7 @@ describe("a mesh with certificates and tokens", () => {
     expect(seen).toEqual(expected);
   }, 120_000);
 
-  test("believes what is said of a caller by gateways and nodes, and by nobody else", async () => {
+  test("trusts a forwarded caller identity only from gateways and nodes", async () => {
     const as = async (
       who: string,
       said: Readonly<Record<string, string>>,
@@ -166,7 +166,7 @@ describe("a mesh with certificates and tokens", () => {
     expect(await as("nothing", named("admin"))).toBe("UNAUTHENTICATED");
   });
 
-  test("tells over gRPC who tries many wrong tokens to wait, and lets others at his address in", async () => {
+  test("rate-limits invalid tokens over gRPC, and accepts valid ones from the same address", async () => {
     const call = (token: string): Promise<string> => {
       const metadata = new Metadata();
       metadata.set("authorization", `Bearer ${token}`);

@@ -1,5 +1,5 @@
-// Links impaired over HTTP and gRPC on a mesh of real nodes, each of which holds its own rules, as
-// processes do.
+// Injects link faults over HTTP and gRPC on a real mesh. Each node holds its own rules, as separate processes
+// do.
 import { Metadata, type ServiceError, status } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { PeerClients } from "../../src/rpc/transport/client-pool.js";
@@ -58,10 +58,10 @@ const setAt = (id: string, rule: Partial<LinkRule>, hereOnly = false) =>
     hereOnly,
   });
 
-describe("where chaos is enabled", { timeout: 90_000 }, () => {
+describe("with chaos enabled", { timeout: 90_000 }, () => {
   start({});
 
-  test("a cut between leader and follower is in force at both, is seen, and heals by itself", async () => {
+  test("a cut between leader and follower applies at both ends, is reported and heals automatically", async () => {
     const leader = await mesh.leader();
     const [cutOff = "", other = ""] = await mesh.followers();
     const impaired = async (): Promise<readonly string[]> => {
@@ -84,7 +84,7 @@ describe("where chaos is enabled", { timeout: 90_000 }, () => {
     expect(await impaired()).toEqual([]);
   });
 
-  test("a rule is set again without harm, and heals for one link, one way and all", async () => {
+  test("setting a rule is idempotent, and healing applies to one direction, one link or all", async () => {
     const slow = { from: "n1", to: "n2", both: true, delayMs: 5 };
     await put(slow);
     await put(slow);
@@ -105,7 +105,7 @@ describe("where chaos is enabled", { timeout: 90_000 }, () => {
     expect(await names()).toEqual([]);
   });
 
-  test("who is cut off from everybody is told of the heal all the same", async () => {
+  test("a fully partitioned node still receives the heal", async () => {
     for (const to of ["gateway", "n2", "n3"]) {
       expect((await put({ from: "n1", to, both: true, cut: true })).status).toBe(200);
     }
@@ -117,7 +117,7 @@ describe("where chaos is enabled", { timeout: 90_000 }, () => {
     expect(await names()).toEqual([]);
   });
 
-  test("one end that cannot be told is named, two are a refusal", async () => {
+  test("one unreachable end is reported, and the call fails if no end is reachable", async () => {
     await mesh.stopNode("n3");
     const slow = { to: "n3", delayMs: 1 };
 
@@ -134,7 +134,7 @@ describe("where chaos is enabled", { timeout: 90_000 }, () => {
     await mesh.whole(3);
   });
 
-  test("over gRPC any node takes a rule, and tells both ends", async () => {
+  test("any node accepts a rule over gRPC and forwards it to both ends", async () => {
     const answer = await setAt("n1", { from: "n2", to: "n3", delayMs: 1 });
 
     expect(answer).toEqual({ at: ["n2", "n3"], unreachable: [] });
@@ -152,14 +152,14 @@ describe("where chaos is enabled", { timeout: 90_000 }, () => {
     [{ from: "n1", to: "n2", delayMs: 60_001 }, "delayMs"],
     [{ from: "n1", to: "n2", loss: 1.1 }, "loss"],
     [{ from: "n1", to: "n2", cut: true, forms: 10 }, "forms"],
-  ])("%j is refused for its %s", async (body, field) => {
+  ])("%j is rejected for its %s", async (body, field) => {
     const { status: httpStatus, body: problem } = await put(body);
 
     expect([httpStatus, problem.code, problem.field]).toEqual([422, "invalid_field", field]);
     expect(await names()).toEqual([]);
   });
 
-  test("half a pair does not heal everything", async () => {
+  test("a heal that names only one end is rejected", async () => {
     expect((await heal("?from=n1")).body).toMatchObject({ status: 422, field: "to" });
   });
 
@@ -168,7 +168,7 @@ describe("where chaos is enabled", { timeout: 90_000 }, () => {
     [{ from: "n2", to: "n3", cut: true }, "from", true],
     [{ from: "n1", to: "n2", loss: 2 }, "loss", false],
     [{}, "from", false],
-  ])("over gRPC %j is refused for its %s", async (rule, field, hereOnly) => {
+  ])("over gRPC %j is rejected for its %s", async (rule, field, hereOnly) => {
     await expect(setAt("n1", rule, hereOnly)).rejects.toMatchObject({
       code: status.INVALID_ARGUMENT,
       details: expect.stringMatching(new RegExp(`^${field}: `)) as string,
@@ -176,10 +176,10 @@ describe("where chaos is enabled", { timeout: 90_000 }, () => {
   });
 });
 
-describe("where chaos is not enabled", { timeout: 60_000 }, () => {
+describe("with chaos disabled", { timeout: 60_000 }, () => {
   start({ nodes: 1, chaos: { enabled: false } });
 
-  test("every call is refused, and names the setting", async () => {
+  test("every call is rejected with the name of the setting", async () => {
     const rule = { from: "n1", to: "redis", cut: true };
     for (const answer of [await put(rule), await heal(), await mesh.http.call("GET", PATH)]) {
       expect(answer.body).toMatchObject({

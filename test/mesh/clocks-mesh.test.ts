@@ -1,4 +1,4 @@
-// A mesh whose clocks are wrong: what is timed goes on, nothing is removed, and people are told.
+// Tests that with wrong clocks, timers still fire, no data is removed and the skew is reported.
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import type { TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -20,10 +20,10 @@ const submit = (task: Readonly<Record<string, unknown>>) =>
   mesh.http.expectOk<TaskView>("POST", "/tasks", { type: "note", ...task });
 const done = async (task: Readonly<Record<string, unknown>>): Promise<TaskView> =>
   mesh.http.ended((await submit(task)).id);
-/** How far a time is from now, milliseconds. */
+/** The absolute distance of a time from now, in milliseconds. */
 const distanceMs = (time: string): number => Math.abs(Date.parse(time) - Date.now());
 
-/** Delays, retries, deadlines, rates and schedules come true, whatever the clocks show. */
+/** Checks that delays, deadlines, rate limits and schedules still work. */
 async function timersGoOn(name: string): Promise<void> {
   const cron = { cron: "* * * * * *", task: { type: "note", queue: name } };
   await mesh.http.expectOk("PUT", `/schedules/${name}`, cron);
@@ -48,7 +48,7 @@ async function timersGoOn(name: string): Promise<void> {
 }
 
 describe("a leader whose clock is set", { timeout: 60_000 }, () => {
-  test("400 days ahead removes nothing, forgets no key, holds nothing up, and is told of", async () => {
+  test("400 days ahead loses no task or key, delays nothing and is reported", async () => {
     const leader = await mesh.leader();
     const kept = await done({ idempotencyKey: "kept" });
     mesh.clocksOf(leader).aheadMs = 400 * DAY_MS;
@@ -63,7 +63,7 @@ describe("a leader whose clock is set", { timeout: 60_000 }, () => {
     expect((await submit({ idempotencyKey: "kept" })).id).toBe(kept.id);
   });
 
-  test("a minute back holds nothing up", async () => {
+  test("a minute back delays nothing", async () => {
     mesh.clocksOf(await mesh.leader()).aheadMs = -60_000;
 
     await timersGoOn("back");
@@ -71,7 +71,7 @@ describe("a leader whose clock is set", { timeout: 60_000 }, () => {
 });
 
 describe("a node whose clock is wrong", { timeout: 60_000 }, () => {
-  test("leads by the others' clocks", async () => {
+  test("uses the other nodes' clocks as leader", async () => {
     const next = await mesh.follower();
     mesh.clocksOf(next).aheadMs = 400 * DAY_MS;
     await mesh.degraded(new RegExp(`the clock of node ${next} is 400 days ahead`));
@@ -81,7 +81,7 @@ describe("a node whose clock is wrong", { timeout: 60_000 }, () => {
     await mesh.degraded(new RegExp(`the clock of node ${next} is 400 days ahead`));
   });
 
-  test("tells wrong times of its tasks: they ended when log time says so, and are kept", async () => {
+  test("has its tasks' finish times corrected to log time, so that they are retained", async () => {
     mesh.clocksOf(await mesh.follower()).aheadMs = -400 * DAY_MS;
 
     const tasks = await Promise.all(Array.from({ length: 12 }, () => done({})));

@@ -1,4 +1,4 @@
-// GET /events tells how the mesh changes: leader, members, workers, Redis.
+// Tests that GET /events reports changes to the leader, members, workers and Redis.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type ClusterTold, EventClient } from "../support/event-client.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -20,15 +20,15 @@ const told = (what: string, is: (state: ClusterTold) => boolean): Promise<Cluste
 const activeOf = ({ members }: ClusterTold): string[] =>
   members.filter(({ state }) => state === "active").map(({ id }) => id);
 
-describe("events of the cluster", { timeout: 90_000 }, () => {
-  test("begin with the mesh as it is", async () => {
+describe("cluster events", { timeout: 90_000 }, () => {
+  test("begin with the mesh's current state", async () => {
     const state = await told("the mesh is whole", (one) => activeOf(one).length === 3);
 
     expect(state.leader?.id).toBe(await mesh.leader());
     expect(state.redis.connected).toBe(true);
   });
 
-  test("tell of a new leader", async () => {
+  test("report a new leader", async () => {
     const before = await mesh.leader();
     await mesh.http.expectOk("POST", "/cluster/transfer", {});
 
@@ -39,7 +39,7 @@ describe("events of the cluster", { timeout: 90_000 }, () => {
     expect(state.term).toBeGreaterThan(1);
   });
 
-  test("tell of a node that is gone and of one that came back", async () => {
+  test("report a node that is lost and then returns", async () => {
     const id = await mesh.follower();
     await mesh.stopNode(id);
     const without = await told("it is lost", (one) => activeOf(one).length === 2);
@@ -49,12 +49,12 @@ describe("events of the cluster", { timeout: 90_000 }, () => {
     await told("it is back", (one) => activeOf(one).includes(id));
   });
 
-  test("tell of Redis", async () => {
+  test("report a Redis outage", async () => {
     await mesh.redis.stop();
     await told("Redis is away", ({ redis }) => !redis.connected);
   });
 
-  test("tell nothing of tasks where only the cluster is asked for", () => {
+  test("omit task events with only=cluster", () => {
     expect(client.told).toEqual([]);
   });
 });

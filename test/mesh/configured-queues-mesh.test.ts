@@ -1,4 +1,4 @@
-// Limits of queues in the configuration of a real node.
+// Tests queue limits set in a real node's configuration.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Config } from "../../src/platform/config/schema.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -9,7 +9,10 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-/** Starts the node again with these limits; what holds once it leads, and has taken a change after them. */
+/**
+ * Restarts the node with these limits. Returns the effective limits once it is the leader and has committed a
+ * later change.
+ */
 async function limitsWith(queues: Config["queues"]): Promise<unknown> {
   await mesh.stopNode("n1");
   await mesh.startNode("n1", { queues });
@@ -22,7 +25,7 @@ async function limitsWith(queues: Config["queues"]): Promise<unknown> {
   return { concurrency, rate, weight };
 }
 
-test("are taken up when they change, and what is set at run time holds until then", async () => {
+test("configured limits apply when they change, and runtime limits hold until then", async () => {
   const rate = { count: 10, perMs: 1_000 };
   expect(await limitsWith({ mail: { concurrency: 3, rate, weight: 2 } })).toEqual({
     concurrency: 3,

@@ -1,5 +1,4 @@
-// Dead tasks as a whole on a mesh of real nodes: looked at, run again, dropped; and what has ended is
-// kept within its bounds alone.
+// Tests listing, retrying and dropping dead letters, and retention of finished tasks, on a real mesh.
 import { ulid } from "ulid";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { ProblemView, TaskView } from "../support/mesh-http.js";
@@ -26,7 +25,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-/** So many tasks of a queue that died of a failure that no retry can mend. */
+/** Creates `count` tasks in a queue that fail with a non-retryable error. */
 async function deadTasks(queue: string, count: number): Promise<readonly string[]> {
   const bad = { type: "sleep", data: "no number", queue };
   const tasks = await Promise.all(Array.from({ length: count }, () => mesh.http.submit(bad)));
@@ -60,7 +59,7 @@ describe("dead letters", () => {
     expect(deadLetters).toMatchObject([{ id: spent.id, reason: "attempts_exhausted" }]);
   });
 
-  test("run again by id: what is not dead is left alone and not among the ids", async () => {
+  test("are retried by ID, and tasks that are not dead are skipped", async () => {
     const ids = await deadTasks("again", 2);
     const done = await mesh.http.submit({ type: "process" });
     await mesh.http.ended(done.id);
@@ -76,7 +75,7 @@ describe("dead letters", () => {
     });
     for (const id of ids) {
       const task = await mesh.http.ended(id);
-      // A busy machine may have let a lease run out besides.
+      // On a busy machine, the history may also contain an expired lease.
       const failed = task.history.filter(({ outcome }) => outcome === "failed");
       expect(failed).toHaveLength(2);
     }
@@ -102,7 +101,7 @@ describe("dead letters", () => {
     expect(pages.flat().sort()).toEqual([...ids].sort());
   });
 
-  test("are dropped by filter up to a limit, the rest in the next call; then each is 404", async () => {
+  test("are dropped by filter up to a limit per call, and then return 404", async () => {
     const ids = await deadTasks("dropped", 3);
 
     const first = await mesh.http.expectOk<Taken>("DELETE", "/dead-letters?queue=dropped&limit=2");
@@ -123,15 +122,15 @@ describe("dead letters", () => {
     ["POST", "/dead-letters/retry", { ids: [ulid()], queue: "mail" }],
     ["POST", "/dead-letters/retry", { limit: 1_001 }],
     ["POST", "/dead-letters/retry", { status: "dead" }],
-  ])("%s %s with %j is refused: nothing is taken unasked", async (method, path, body) => {
+  ])("%s %s with %j is rejected instead of guessing a selection", async (method, path, body) => {
     const answer = await mesh.http.call<ProblemView>(method, path, body);
 
     expect(answer).toMatchObject({ status: 422, body: { code: "invalid_field" } });
   });
 });
 
-describe("what has ended", () => {
-  test("is kept up to a count: those that ended first go", async () => {
+describe("a finished task", () => {
+  test("is retained up to a count limit, and the oldest is removed first", async () => {
     const ids: string[] = [];
     for (let i = 0; i < 12; i += 1) {
       const { id } = await mesh.http.submit({ type: "process", queue: "counted" });
@@ -146,7 +145,7 @@ describe("what has ended", () => {
     expect((await mesh.http.call("GET", `/tasks/${ids[0] ?? ""}`)).status).toBe(404);
   });
 
-  test("is kept for a time; its idempotency key still stands for it", async () => {
+  test("is retained for a limited time, and its idempotency key outlives it", async () => {
     const task = { type: "process", delayMs: 60_000, idempotencyKey: "once" };
     const { id } = await mesh.http.submit(task);
     await mesh.http.expectOk("DELETE", `/tasks/${id}`);

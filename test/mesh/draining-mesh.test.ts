@@ -1,5 +1,5 @@
-// A node that is drained finishes or hands back what it runs, lets another lead and gives up its vote;
-// nothing is lost by it, and started again it is back.
+// Tests that a drained node finishes or hands back its tasks, transfers leadership and stops voting without
+// losing anything, and rejoins after a restart.
 import { afterEach, describe, expect, test } from "vitest";
 import { expectCompletedOnce, submitLoad } from "../support/mesh-load.js";
 import type { ProblemView, WorkerView } from "../support/mesh-http.js";
@@ -31,7 +31,7 @@ async function voters(): Promise<string[]> {
 }
 
 describe("draining", { timeout: TIMEOUT_MS }, () => {
-  test("of the leader under load hands leadership over and loses nothing", async () => {
+  test("the leader under load transfers leadership and loses nothing", async () => {
     mesh = await startMesh({ nodes: 4, worker: { concurrency: 4 } });
     const leader = await mesh.leader();
     let isDraining = false;
@@ -56,7 +56,7 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     await expectCompletedOnce(mesh.http, "drain", acknowledged);
   });
 
-  test("lets running tasks end within the grace, and gives the node no other", async () => {
+  test("lets running tasks finish within the grace period and assigns no new ones", async () => {
     mesh = await startMesh({ nodes: 3, worker: { concurrency: 2 } });
     const node = await mesh.follower();
     const items = Array.from({ length: 6 }, () => ({ type: "sleep", data: { ms: 3_000 } }));
@@ -77,7 +77,7 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     expect(ofNode.map(({ attempts }) => attempts)).toEqual([1, 1]);
   });
 
-  test("hands back what outlasts the grace, and others run it", async () => {
+  test("hands back tasks that outlast the grace period to other nodes", async () => {
     mesh = await startMesh({ nodes: 3, worker: { concurrency: 2, drainGraceMs: 200 } });
     const node = await mesh.follower();
     const items = Array.from({ length: 6 }, () => ({ type: "sleep", data: { ms: 4_000 } }));
@@ -101,7 +101,7 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     expect(handedBack).toHaveLength(2);
   });
 
-  test("outlives the leader that took the decision; ended, the node is no member, started it is back", async () => {
+  test("survives a leader change, and the node leaves when stopped and rejoins when restarted", async () => {
     mesh = await startMesh({ nodes: 4 });
     const leader = await mesh.leader();
     const node = await mesh.follower();
@@ -120,7 +120,7 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     await waitFor("it is back", async () => (await stateOf(node)) === "active");
   });
 
-  test("of the last node that takes work is refused", async () => {
+  test("the last active worker is rejected", async () => {
     mesh = await startMesh({ nodes: 2 });
     const first = await mesh.follower();
     const second = await mesh.leader();

@@ -1,5 +1,5 @@
-// A mesh that encrypts what it keeps of tasks: neither its disks nor Redis have a word of it, and everybody who may read tasks
-// or run them has it all.
+// Tests that an encrypted mesh stores no plaintext payloads on disk or in Redis, while authorized readers and
+// workers still see them.
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -13,7 +13,7 @@ import { submitLoad } from "../support/mesh-load.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** In whatever a handler is given or gives back. */
+/** Appears in every handler input and output. */
 const SECRET = "Sesam-oeffne-dich";
 const BACKOFF = { type: "fixed", delayMs: 10 };
 
@@ -32,7 +32,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 }, 60_000);
 
-/** From now on another key encrypts. */
+/** Makes a new key the active encryption key. */
 function rotate(): string {
   const key = newKey(Date.now());
   changeKeyFile(keysFile, (keys) => [key, ...keys]);
@@ -46,7 +46,7 @@ async function attach(node: string, handlers: WorkerOptions["handlers"]): Promis
   await worker.start();
 }
 
-/** Files below the folder in which the text stands. */
+/** Returns the files under a directory that contain the text. */
 function filesWith(text: string, below: string): string[] {
   return readdirSync(below, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
@@ -62,7 +62,7 @@ function filesWith(text: string, below: string): string[] {
     });
 }
 
-/** As one node tells of it. */
+/** Reads a task from a specific node. */
 function taskAt(node: string, id: string): Promise<GetTaskResponse> {
   const request = { id, waitMs: 0, linearizable: true, minIndex: 0 };
   return new Promise((resolve, reject) => {
@@ -73,7 +73,7 @@ function taskAt(node: string, id: string): Promise<GetTaskResponse> {
   });
 }
 
-test("what tasks carry is on no disk and not in Redis, and everybody who may read it reads it", async () => {
+test("payloads are encrypted on disk and in Redis, and readable by authorized callers", async () => {
   await attach("n1", {
     confess: ({ data, attempt, metadata }, { log }) => {
       log.info(`${SECRET} in a line`, { secret: SECRET });
@@ -161,12 +161,12 @@ test("what tasks carry is on no disk and not in Redis, and everybody who may rea
   });
   const redis = await mesh.redis.saved();
   expect([...filesWith(SECRET, dataDir), ...filesWith(SECRET, redis)]).toEqual([]);
-  // What is not encrypted is found where it is looked for.
+  // As a control, check that the search finds unencrypted data.
   expect(filesWith(told.id, dataDir).length).toBeGreaterThan(0);
   expect(filesWith(told.id, redis).length).toBeGreaterThan(0);
 }, 90_000);
 
-test("a submission that comes again is held against what was given first", async () => {
+test("a repeated submission is compared with the original's plaintext", async () => {
   const submit = (data: string) =>
     mesh.http.expectOk("POST", "/tasks", { type: "process", data, idempotencyKey: "once" });
   const first = await submit(SECRET);
@@ -177,7 +177,7 @@ test("a submission that comes again is held against what was given first", async
   expect(first).not.toHaveProperty("differs");
 });
 
-test("tasks that wait while the key changes run with what they were given", async () => {
+test("tasks that are pending during a key rotation run with their original data", async () => {
   await mesh.http.expectOk("POST", "/queues/held/pause");
   const submit = (data: string) => mesh.http.submit({ type: "process", queue: "held", data });
   const before = await submit("before");
@@ -196,7 +196,7 @@ test("tasks that wait while the key changes run with what they were given", asyn
   ]);
 }, 60_000);
 
-test("a node without the key says so, runs nothing that it cannot read, and loses nothing", async () => {
+test("a node without the key reports it, runs no unreadable task and loses nothing", async () => {
   const yearly = { cron: "@yearly", task: { type: "process", data: SECRET } };
   await mesh.http.expectOk("POST", "/schedules/sync", { owner: "app", schedules: { yearly } });
   const ran = await mesh.http.expectOk<{ id: string }>("POST", "/schedules/yearly/run");

@@ -1,4 +1,4 @@
-// Workers in an application's own process, on a mesh of three real nodes that have none of their types.
+// Tests external workers on a real three-node mesh whose nodes do not handle their task types.
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { createWorker, NonRetryableError, type Worker } from "taskmesh/worker";
 import type { Concurrency, MeshPlace, SaidLine, WorkerOptions } from "taskmesh/worker";
@@ -10,13 +10,13 @@ const workers: Worker[] = [];
 const said: SaidLine[] = [];
 
 beforeAll(async () => {
-  // Long enough for a busy machine: a worker that moves to another node keeps its lease.
+  // Long enough for a worker to keep its lease while it moves to another node on a busy machine.
   mesh = await startMesh({ worker: { leaseMs: 3_000 } });
 }, 60_000);
 afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.stop())));
 afterAll(() => mesh.close(), 60_000);
 
-/** Attached to one node, until that is no more. */
+/** Starts a worker that connects to `node` until that node is lost. */
 async function attach(
   node: string,
   options: Omit<WorkerOptions, keyof MeshPlace>,
@@ -32,7 +32,7 @@ async function attach(
 }
 
 describe("an external worker", () => {
-  test("runs the tasks of its types, by whichever node it is attached", async () => {
+  test("runs tasks of its types through any node", async () => {
     const nodes = [await mesh.leader(), ...(await mesh.followers())];
     for (const node of nodes) {
       const type = `greet-${node}`;
@@ -52,7 +52,7 @@ describe("an external worker", () => {
     }
   });
 
-  test("gives its handlers what those of a node have: attempt, fence, log, progress and signal", async () => {
+  test("gives handlers the same context as a node: attempt, fence, log, progress and signal", async () => {
     const reasons: unknown[] = [];
     await attach("n1", {
       handlers: {
@@ -98,7 +98,7 @@ describe("an external worker", () => {
     expect(reasons).toMatchObject([{ reason: "cancelled" }]);
   });
 
-  test("takes tasks of the queues alone that it names; why says so of the others", async () => {
+  test("takes tasks only from its queues, and why explains the others", async () => {
     const reports = await attach("n1", {
       queues: ["reports"],
       handlers: { page: () => "printed" },
@@ -114,7 +114,7 @@ describe("an external worker", () => {
     expect(await mesh.http.ended(inDefault.id)).toMatchObject({ workerId: other.id });
   });
 
-  test("runs no more of a type or of a queue at a time than it is told", async () => {
+  test("respects its per-type and per-queue concurrency limits", async () => {
     let running = 0;
     let most = 0;
     const counts = async (): Promise<null> => {
@@ -154,7 +154,7 @@ describe("an external worker", () => {
     expect(await mesh.http.ended(id)).toMatchObject({ result: "found" });
   });
 
-  test("has the next attempt of a task begin when its handler says", async () => {
+  test("lets a handler choose the delay before the next attempt", async () => {
     await attach("n1", {
       handlers: {
         polite: ({ attempt }, context) => (attempt === 1 ? context.retryAfter(50) : "served"),
@@ -167,7 +167,7 @@ describe("an external worker", () => {
     expect(await mesh.http.ended(id)).toMatchObject({ result: "served", attempts: 2 });
   });
 
-  test("is listed among the workers for as long as it is there, and is no node", async () => {
+  test("is listed as a worker while it is connected, but not as a member", async () => {
     const worker = await attach("n2", {
       name: "mailer",
       concurrency: 3,
@@ -189,7 +189,7 @@ describe("an external worker", () => {
     await waitFor("it is gone", async () => (await find()) === undefined);
   });
 
-  test("that is stopped ends what it runs, and gives back what would take longer", async () => {
+  test("that is stopping finishes short tasks and hands back long ones", async () => {
     const stopping = await attach("n1", {
       stopGraceMs: 300,
       handlers: {
@@ -215,7 +215,7 @@ describe("an external worker", () => {
     expect((await mesh.http.task(long.id)).history[0]?.outcome).toBe("handed_back");
   });
 
-  test("goes to another node when its own ends, and goes on with what it runs", async () => {
+  test("moves to another node when its node dies, and keeps its running task", async () => {
     const node = await mesh.follower();
     let finish: (result: string) => void = () => undefined;
     let starts = 0;
@@ -244,8 +244,8 @@ describe("an external worker", () => {
   });
 });
 
-describe("what a worker says of itself", () => {
-  test("is refused with the name of what is wrong", () => {
+describe("a worker's options", () => {
+  test("are rejected with the name of the invalid option", () => {
     const handlers = { any: () => null };
 
     expect(() => createWorker({ nodes: "nowhere", handlers })).toThrow(/^nodes must be/);
@@ -259,7 +259,7 @@ describe("what a worker says of itself", () => {
     expect(limited({ queues: {} })).toThrow(/^concurrency must name/);
   });
 
-  test("is refused where its mesh cannot be looked up", async () => {
+  test("are rejected if the mesh cannot be looked up", async () => {
     const handlers = { any: () => null };
     const worker = createWorker({ gateway: "nowhere", handlers, log: () => undefined });
 

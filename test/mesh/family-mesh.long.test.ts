@@ -221,7 +221,7 @@ test("a scoped token neither sees nor changes relatives in other queues", async 
   expect(await current(dependent.id)).toMatchObject({ status: "cancelled" });
 });
 
-test("lists, pages and cancels more descendants than one entry takes", async () => {
+test("lists, pages and cancels more descendants than fit in one entry", async () => {
   const { id: parent } = await mesh.http.submit(LATER);
   const children = await submitAll(Array.from({ length: 1_010 }, () => ({ ...LATER, parent })));
   const [first = "", second = ""] = children;

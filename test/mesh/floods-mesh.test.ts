@@ -1,5 +1,5 @@
-// Strangers that send too much of what a protocol allows, at nodes and gateway of a real mesh: they are refused or cut
-// off, and the mesh stays at work.
+// Floods a real mesh's nodes and gateway from unauthenticated clients. They must be rejected or disconnected
+// while the mesh keeps working.
 import { once } from "node:events";
 import { connect as connectHttp2, type ClientHttp2Session, constants } from "node:http2";
 import { connect, type Socket } from "node:net";
@@ -10,7 +10,7 @@ import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
 const MIB = 1_048_576;
-/** Kinds of frames of HTTP/2. */
+/** HTTP/2 frame types. */
 const HEADERS = 1;
 const SETTINGS = 4;
 const CONTINUATION = 9;
@@ -19,7 +19,7 @@ const SUBMIT = "/mesh.v1.TaskService/SubmitTask";
 let mesh: TestMesh;
 const open: { destroy(): void }[] = [];
 beforeAll(async () => {
-  // Nodes and strangers share one event loop here.
+  // The nodes and the flooding clients share one event loop here.
   mesh = await startMesh({ raft: { electionTicks: 150 } });
 }, 60_000);
 afterEach(() => {
@@ -27,7 +27,7 @@ afterEach(() => {
 });
 afterAll(() => mesh.close(), 60_000);
 
-/** As nothing had happened: the same leader in the same term, and it takes work. */
+/** Checks that after `during` the mesh has the same leader and term, and still runs tasks. */
 async function isAtWork(during: () => Promise<void>): Promise<void> {
   const leader = await mesh.leader();
   const term = mesh.termOf(leader);
@@ -44,7 +44,7 @@ function http2(address: string): ClientHttp2Session {
   return session;
 }
 
-/** The status of a call of gRPC, or why its stream was ended. */
+/** Returns a gRPC call's status, or the code with which its stream was reset. */
 async function answer(
   session: ClientHttp2Session,
   headers: Record<string, string>,
@@ -72,7 +72,7 @@ async function answer(
   return found ?? `ended with ${stream.rstCode}`;
 }
 
-/** Of HTTP/2 (RFC 9113), with no flag set: the headers are never said to have ended. */
+/** Builds an HTTP/2 frame (RFC 9113) with no flags, so that END_HEADERS is never sent. */
 function frame(kind: number, stream: number, payload: Buffer): Buffer {
   const head = Buffer.alloc(9);
   head.writeUIntBE(payload.length, 0, 3);
@@ -97,7 +97,7 @@ function message(content: Uint8Array, isCompressed: boolean): Uint8Array {
 }
 
 test(
-  "a message that grows past all bounds when it is unpacked",
+  "rejects a decompression bomb",
   () =>
     isAtWork(async () => {
       const bomb = gzipSync(Buffer.alloc(200 * MIB));
@@ -111,7 +111,7 @@ test(
 );
 
 test(
-  "headers without end",
+  "disconnects a client that sends endless headers",
   () =>
     isAtWork(async () => {
       const { hostname, port } = new URL(`http://${mesh.addressOf(await mesh.leader())}`);
@@ -119,7 +119,7 @@ test(
       const closed = new Promise((resolve) => socket.once("close", resolve));
       socket.resume().write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
       socket.write(frame(SETTINGS, 0, Buffer.alloc(0)));
-      // A header "x" of 126 bytes in the plainest way that there is, many times.
+      // Many copies of an uncompressed header "x" with a 126-byte value.
       const header = Buffer.concat([Buffer.from([0, 1, 120, 126]), Buffer.alloc(126, "x")]);
       const headers = Buffer.concat(Array.from({ length: 100 }, () => header));
       socket.write(frame(HEADERS, 1, headers));
@@ -135,7 +135,7 @@ test(
 );
 
 test(
-  "calls that are begun and taken back by the ten thousand",
+  "disconnects a client that rapidly opens and resets streams",
   () =>
     isAtWork(async () => {
       const session = http2(mesh.addressOf(await mesh.leader()));
@@ -153,7 +153,7 @@ test(
 );
 
 test(
-  "connections by the thousand that say nothing",
+  "tolerates thousands of idle connections",
   () =>
     isAtWork(async () => {
       const node = new URL(`http://${mesh.addressOf(await mesh.leader())}`);

@@ -1,5 +1,5 @@
-// A mesh grows under load, and heals: learners become voters where voters are missing or dead, and a
-// node whose disk was wiped comes back as a new member.
+// Tests that a mesh grows under load and repairs its membership. Learners replace missing or dead voters, and a
+// node with a wiped disk rejoins as a new member.
 import { rmSync } from "node:fs";
 import path from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
@@ -37,7 +37,7 @@ function becomes(what: string, ids: () => Promise<string[]>, expected: string[])
 }
 
 describe("a mesh of two", { timeout: TIMEOUT_MS }, () => {
-  test("takes in three more under load: all run tasks, and three vote", async () => {
+  test("adds three nodes under load, after which all run tasks and three vote", async () => {
     mesh = await startMesh({ nodes: 2, worker: { concurrency: 4 } });
     await becomes("voters", voters, ["n1", "n2"]);
 
@@ -59,8 +59,8 @@ describe("a mesh of two", { timeout: TIMEOUT_MS }, () => {
   });
 });
 
-describe("a voter that is gone", { timeout: TIMEOUT_MS }, () => {
-  test("is replaced by a learner, and comes back as one", async () => {
+describe("a voter that is down", { timeout: TIMEOUT_MS }, () => {
+  test("is replaced by a learner, and returns as a learner", async () => {
     mesh = await startMesh({ nodes: 4, membership: QUICK });
     await becomes("learners", learners, ["n4"]);
     const gone = (await mesh.leader()) === "n3" ? "n2" : "n3";
@@ -68,7 +68,7 @@ describe("a voter that is gone", { timeout: TIMEOUT_MS }, () => {
     mesh.kill(gone);
     const left = ["n1", "n2", "n3", "n4"].filter((id) => id !== gone);
     await becomes("voters", voters, left);
-    // The lost one is let go of with its vote, or soon after.
+    // The lost node is removed when it loses its vote, or soon after.
     await becomes("learners", learners, []);
 
     await mesh.restart(gone);
@@ -77,7 +77,7 @@ describe("a voter that is gone", { timeout: TIMEOUT_MS }, () => {
     await becomes("voters", voters, left);
   });
 
-  test("stays a voter while it is away for no longer than a restart takes", async () => {
+  test("stays a voter during a brief restart", async () => {
     mesh = await startMesh({ nodes: 4, membership: { replaceVoterAfterMs: 600_000 } });
     const gone = await mesh.leader();
     const before = await voters();
@@ -92,8 +92,8 @@ describe("a voter that is gone", { timeout: TIMEOUT_MS }, () => {
   });
 });
 
-describe("a voter that is cut off", { timeout: TIMEOUT_MS }, () => {
-  test("is replaced meanwhile, and learns afterwards that it votes no more", async () => {
+describe("a partitioned voter", { timeout: TIMEOUT_MS }, () => {
+  test("is replaced, and becomes a learner after the partition heals", async () => {
     mesh = await startMesh({ nodes: 4, membership: QUICK });
     const cut = (await mesh.leader()) === "n3" ? "n2" : "n3";
     const left = ["n1", "n2", "n3", "n4"].filter((id) => id !== cut);
@@ -109,11 +109,11 @@ describe("a voter that is cut off", { timeout: TIMEOUT_MS }, () => {
   });
 });
 
-describe("a node that comes back at another address", { timeout: TIMEOUT_MS }, () => {
+describe("a node that returns at another address", { timeout: TIMEOUT_MS }, () => {
   test.each([
     ["a voter", true],
     ["a learner", false],
-  ])("is found while Redis is away: %s", async (_, votes) => {
+  ])("is found while Redis is unavailable: %s", async (_, votes) => {
     mesh = await startMesh({ nodes: 4 });
     const leader = await mesh.leader();
     const moved = votes ? ((await voters()).find((id) => id !== leader) ?? "") : "n4";
@@ -135,8 +135,8 @@ describe("a node that comes back at another address", { timeout: TIMEOUT_MS }, (
   });
 });
 
-describe("a node whose data folder was wiped", { timeout: TIMEOUT_MS }, () => {
-  test("is let go of, joins anew without a say, and votes once it has the whole log", async () => {
+describe("a node whose data directory was wiped", { timeout: TIMEOUT_MS }, () => {
+  test("is removed, rejoins as a learner and votes once it has caught up", async () => {
     mesh = await startMesh({ nodes: 3, membership: { replaceVoterAfterMs: 600_000 } });
     const acknowledged = await submitLoad(mesh.http, {
       count: 500,
@@ -153,7 +153,7 @@ describe("a node whose data folder was wiped", { timeout: TIMEOUT_MS }, () => {
     await mesh.startNode(wiped);
 
     await becomes("voters", voters, ["n1", "n2", "n3"]);
-    // It had no say for a while: without its removal it would have stayed the voter that it was.
+    // It must have been a non-voter for a while, which shows that it was removed.
     const withoutIt = memberships.filter(({ voters: ids }) => ids.every(({ id }) => id !== wiped));
     expect(withoutIt).not.toEqual([]);
     const { members: all } = await mesh.http.cluster();
@@ -163,7 +163,7 @@ describe("a node whose data folder was wiped", { timeout: TIMEOUT_MS }, () => {
     await expectCompletedOnce(mesh.http, "wipe", acknowledged);
   });
 
-  test("waits where the mesh cannot let go of it: its vote made the quorum", async () => {
+  test("waits if the mesh cannot remove it without its vote", async () => {
     mesh = await startMesh({ nodes: 2 });
     await mesh.stopNode("n2");
     rmSync(path.join(mesh.config.nodes.dataDir, "nodes", "n2"), { recursive: true });

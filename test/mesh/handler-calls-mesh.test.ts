@@ -1,5 +1,5 @@
-// What handlers ask of the mesh while they run, wherever that is: in a node's handler host, in a thread, or in an
-// application's own process.
+// Tests the calls that handlers make to the mesh from a node's handler host, a thread or an application's
+// process.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { createWorker, type HandlerContext, MeshRequestError, type Worker } from "taskmesh/worker";
 import type { ProblemView } from "../support/mesh-http.js";
@@ -38,7 +38,7 @@ afterAll(async () => {
 
 describe("context.submit", () => {
   test.each(["family", "family-in-thread", "family-outside"])(
-    "submits children that name their parent, once however often %s runs",
+    "submits each child once with its parent, however often %s runs",
     async (type) => {
       const parent = await mesh.http.submit({ type, data: { failures: 2 }, backoff: AGAIN });
 
@@ -55,7 +55,7 @@ describe("context.submit", () => {
     },
   );
 
-  test("tells the handler what is wrong with a child, by the name of the option", async () => {
+  test("rejects an invalid child with the name of the option", async () => {
     const { id } = await mesh.http.submit({ type: "refused" });
 
     await mesh.http.ended(id);
@@ -66,7 +66,7 @@ describe("context.submit", () => {
 });
 
 describe("context.results", () => {
-  test.each(["gather", "gather-outside"])("gives %s what its task has waited for", async (type) => {
+  test.each(["gather", "gather-outside"])("gives %s the results of its dependencies", async (type) => {
     const done = await mesh.http.submit({ type: "process", data: "first" });
     const dead = await mesh.http.submit({ type: "fail", maxAttempts: 1 });
     const after = [done.id, dead.id];
@@ -85,7 +85,7 @@ describe("context.results", () => {
   });
 });
 
-test("metadata is kept with a task, shown, found, and given to its handler", async () => {
+test("metadata is stored, returned, searchable and passed to the handler", async () => {
   const metadata = { order: "order-1042", from: "the shop" };
 
   const { id } = await mesh.http.submit({ type: "metadata-outside", metadata });

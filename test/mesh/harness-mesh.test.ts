@@ -1,4 +1,4 @@
-// What the harness does to a mesh besides its links: power lost, Redis gone, Redis emptied.
+// Tests the harness's faults other than link faults: power loss, a Redis outage and a wiped Redis.
 import { describe, expect } from "vitest";
 import { meshStories } from "../support/mesh-stories.js";
 
@@ -21,8 +21,8 @@ describe("a leader that is killed", () => {
   });
 });
 
-describe("a Redis that is gone", () => {
-  story("is waited for, and returns with all its data", async (mesh) => {
+describe("a Redis that is down", () => {
+  story("is waited for, and is back with everything", async (mesh) => {
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
     await mesh.workGoesOn(5);
 

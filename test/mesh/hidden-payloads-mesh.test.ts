@@ -1,5 +1,5 @@
-// Who may submit, or read, and not operate: what tasks are given and what comes of them is hidden from him, but for what he
-// sends himself.
+// Tests that task data and results are hidden from callers without the operate role, except for what they
+// submit in the same request.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
 import { connect } from "taskmesh/client";
@@ -30,14 +30,14 @@ afterAll(async () => {
   tokens.remove();
 });
 
-/** A task that has completed. */
+/** Runs a task to completion and returns its ID. */
 async function done(queue: string, data: string): Promise<string> {
   const { id } = await mesh.http.submit({ type: "process", queue, data });
   await mesh.http.ended(id);
   return id;
 }
 
-test("who may submit alone is not told by a key what came of a task", async () => {
+test("a submit-only token cannot read a task's result through its idempotency key", async () => {
   const secret = { type: "process", data: "secret", metadata: { of: "secret" } };
   const { id } = await mesh.http.submit({ ...secret, idempotencyKey: "known" });
   await mesh.http.ended(id);
@@ -51,7 +51,7 @@ test("who may submit alone is not told by a key what came of a task", async () =
   expect(JSON.stringify(body)).not.toContain("secret");
 });
 
-test("who may submit alone is shown what he sends, and not when he sends it again", async () => {
+test("a submit-only token sees the data that it sends, but not on a duplicate submission", async () => {
   const task = { type: "process", data: "mine", metadata: { of: "me" }, idempotencyKey: "sent" };
   const { status, body } = await submitter.call("POST", "/tasks", task);
   const items = [{ ...task, idempotencyKey: "other" }, task];
@@ -65,7 +65,7 @@ test("who may submit alone is shown what he sends, and not when he sends it agai
   });
 });
 
-test("who may not operate sees no payload, and cannot search for one", async () => {
+test("a token without the operate role cannot see or search payloads", async () => {
   const [mailed, reported] = [await done("mail", "secret"), await done("reports", "secret")];
   const task = { type: "process", queue: "reports", data: "secret" };
   await mesh.http.expectOk("PUT", "/schedules/nightly", { cron: "0 0 1 1 *", task });
@@ -84,7 +84,7 @@ test("who may not operate sees no payload, and cannot search for one", async () 
   }
 });
 
-test("a hidden payload is told from one that has the same text", async () => {
+test("a hidden payload is distinguishable from data that equals the placeholder", async () => {
   const [mailed, reported] = [await done("mail", "(hidden)"), await done("reports", "(hidden)")];
 
   expect(await reader.task(mailed)).toMatchObject({ data: "(hidden)" });
@@ -92,7 +92,7 @@ test("a hidden payload is told from one that has the same text", async () => {
   expect(await reader.task(reported)).toMatchObject({ data: "(hidden)", payloadHidden: true });
 });
 
-test("an application that waits for a result that is hidden from it is refused", async () => {
+test("waiting for a hidden result is rejected", async () => {
   const id = await done("reports", "secret");
   const application = await connect({ gateway: mesh.http.url, token: readToken });
 

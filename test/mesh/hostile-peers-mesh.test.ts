@@ -1,5 +1,5 @@
-// Who speaks for a node and sends what no node sends, on a mesh of three real nodes: it is cut off with a reason, and
-// costs the others nothing.
+// Tests that a peer that sends invalid Raft messages is disconnected with a reason, without affecting a real
+// three-node mesh.
 import { credentials, type ServiceError, status } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import {
@@ -34,7 +34,7 @@ async function cutOff(message: Partial<RaftMessage>): Promise<ServiceError> {
   return found;
 }
 
-describe("a peer that sends what no node sends", () => {
+describe("a peer that sends invalid messages", () => {
   const place = { prevLogIndex: 0, prevLogTerm: 0, leaderCommit: 0 };
   const nothing = { term: 0, kind: 0, data: Buffer.alloc(0) };
   test.each<[string, Partial<RaftMessage>, string]>([
@@ -65,7 +65,7 @@ describe("a peer that sends what no node sends", () => {
       },
       "more than 256 MiB of memory",
     ],
-  ])("is cut off for %s, and the mesh goes on as it was", async (_what, message, reason) => {
+  ])("is disconnected for %s, and the mesh is unaffected", async (_what, message, reason) => {
     const leader = await mesh.leader();
     const term = mesh.termOf(leader);
 

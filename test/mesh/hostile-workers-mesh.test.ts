@@ -1,4 +1,4 @@
-// External workers that break the protocol, on a mesh of three real nodes: they harm nothing but their own tasks.
+// Tests that external workers that violate the protocol affect only their own tasks, on a real three-node mesh.
 import { status } from "@grpc/grpc-js";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { createWorker } from "taskmesh/worker";
@@ -27,13 +27,13 @@ function raw(onTask: (task: TaskToRun, worker: RawWorker) => void = () => undefi
 const isWelcome = (worker: RawWorker) => (): boolean =>
   worker.heard.some(({ $case }) => $case === "welcome");
 
-describe("a worker that breaks the protocol", () => {
+describe("a worker that violates the protocol", () => {
   test.each([
     ["no session", { session: "" }, "hello.session"],
     ["no types", { types: [] }, "hello.types"],
     ["more slots than anybody has", { slots: 1_000_000 }, "hello.slots"],
     ["a name that is a command of a terminal", { name: "\u001b[2J" }, "hello.name"],
-  ])("is refused for %s, which the answer names", async (_, hello, field) => {
+  ])("is rejected for %s, with the field's name", async (_, hello, field) => {
     const worker = raw();
     worker.hello({ types: ["any"], ...hello });
 
@@ -42,7 +42,7 @@ describe("a worker that breaks the protocol", () => {
     expect(worker.ended?.details).toContain(field);
   });
 
-  test("is refused where it speaks before its hello", async () => {
+  test("is rejected if it sends a message before its hello", async () => {
     const worker = raw();
     worker.live();
 
@@ -50,7 +50,7 @@ describe("a worker that breaks the protocol", () => {
     expect(worker.ended).toMatchObject({ code: status.INVALID_ARGUMENT });
   });
 
-  test("by results that are none fails its tasks, which everybody can read", async () => {
+  test("fails its task with a readable error if the result is not valid JSON", async () => {
     const worker = raw((task, self) => self.report(task, { $case: "result", value: '{"half": ' }));
     worker.hello({ types: ["garbled"] });
     await waitFor("it is welcome", isWelcome(worker));
@@ -62,7 +62,7 @@ describe("a worker that breaks the protocol", () => {
     expect(task).toMatchObject({ status: "dead", error: { name: "UnusableResult" } });
   });
 
-  test("by slots that it does not have loses what it does not run, once it is gone", async () => {
+  test("loses its unstarted tasks on disconnect after overstating its slots", async () => {
     const given: TaskToRun[] = [];
     const liar = raw((task) => void given.push(task));
     liar.hello({ types: ["slow"], slots: 1_024 });
@@ -82,7 +82,7 @@ describe("a worker that breaks the protocol", () => {
     await honest.stop();
   });
 
-  test("cannot end the task of another one", async () => {
+  test("cannot finish another worker's task", async () => {
     let finish: (value: string) => void = () => undefined;
     const handlers = { precious: () => new Promise<string>((resolve) => (finish = resolve)) };
     const honest = createWorker({ nodes: mesh.addressOf("n2"), handlers, stopOnSignals: false });
@@ -96,7 +96,7 @@ describe("a worker that breaks the protocol", () => {
     await waitFor("it is welcome", isWelcome(forger));
     forger.live();
     forger.report({ taskId: id, fence }, { $case: "result", value: '"forged"' });
-    // Behind it on the same stream.
+    // This task's result follows the forged one on the same stream.
     const { id: own } = await mesh.http.submit({ type: "forged" });
     await mesh.http.ended(own);
     finish("real");

@@ -16,7 +16,7 @@ const hasLoopback = await new Promise<boolean>((resolve) => {
 });
 
 describe.skipIf(!hasLoopback)("a mesh on ::1 (needs IPv6 on the loopback interface)", () => {
-  test("forms, says so with brackets, and runs tasks through a gateway on ::1", async () => {
+  test("forms, reports addresses in brackets and runs tasks through a gateway on ::1", async () => {
     const mesh = await startMesh({ membership: { host: HOST } });
     const logger = createLogger({ log: { level: "silent", format: "json" } });
     const gatewayOf = { ...mesh.config.gateway, host: HOST };

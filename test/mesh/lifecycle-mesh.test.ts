@@ -24,7 +24,7 @@ const held = async (more: Readonly<Record<string, unknown>> = {}): Promise<TaskV
 const cancel = (id: string) => mesh.http.expectOk<TaskView>("DELETE", `/tasks/${id}`);
 
 describe("a deadline", () => {
-  test("makes a task dead whose attempts fail, however many are left, and stops a running handler", async () => {
+  test("aborts a running handler and makes the task dead despite remaining attempts", async () => {
     const { id, deadlineAt, createdAt } = await held({ deadlineMs: 3_000 });
 
     const task = await mesh.http.ended(id);
@@ -44,7 +44,7 @@ describe("a deadline", () => {
     expect(letters.deadLetters).toMatchObject([{ id, reason: "deadline_exceeded" }]);
   });
 
-  test("counts whatever a task waits for: its next attempt, its time, a node, other tasks", async () => {
+  test("applies while a task waits for a retry, its start time, a worker or dependencies", async () => {
     const first = await held();
     const waiting = [
       { type: "hold", data: { ms: 1, failures: 9 }, backoff: { type: "fixed", delayMs: 60_000 } },
@@ -61,7 +61,7 @@ describe("a deadline", () => {
     await cancel(first.id);
   });
 
-  test("holds across a change of leader", async () => {
+  test("survives a leader change", async () => {
     const { id } = await held({ deadlineMs: 2_500 });
     const leader = await mesh.leader();
 
@@ -71,7 +71,7 @@ describe("a deadline", () => {
     expect(await mesh.http.ended(id)).toMatchObject({ status: "dead" });
   });
 
-  test("is lifted by a retry: the task runs again without one", async () => {
+  test("is cleared by a manual retry", async () => {
     const { id } = await submit({ requires: ["nobody"], deadlineMs: 100 });
     await mesh.http.ended(id);
 
@@ -83,7 +83,7 @@ describe("a deadline", () => {
 });
 
 describe("a unique key", () => {
-  test("is taken until the task has ended: the second submission is the first task, with 200", async () => {
+  test("is held until the task finishes, and duplicates return the first task with 200", async () => {
     const key = { uniqueKey: "report" };
     const first = await held(key);
 
@@ -98,7 +98,7 @@ describe("a unique key", () => {
     expect(await mesh.http.ended(next.body.id)).toMatchObject({ status: "completed" });
   });
 
-  test("is taken once, however many submissions come at a time, to whichever node", async () => {
+  test("admits only one of many concurrent submissions to any node", async () => {
     const request = { type: "hold", data: '{"ms":60000}', queue: "at-once", uniqueKey: "at once" };
     const nodes = ["n1", "n2", "n3", "n1", "n2", "n3"];
 
@@ -119,7 +119,7 @@ describe("a unique key", () => {
     await cancel(id);
   });
 
-  test("keeps a task from running again while another one has it", async () => {
+  test("blocks a retry while another task holds it", async () => {
     const key = { uniqueKey: "again" };
     const first = await held(key);
     await cancel(first.id);
@@ -138,8 +138,8 @@ describe("a unique key", () => {
   });
 });
 
-describe("a task that waits for others", () => {
-  test("is scheduled until all of them have ended, and then runs", async () => {
+describe("a task with dependencies", () => {
+  test("is scheduled until all of them have finished, and then runs", async () => {
     const [a, b] = [await held(), await submit({ delayMs: 100 })];
 
     const { id, status } = await submit({ after: [a.id, b.id] });
@@ -160,7 +160,7 @@ describe("a task that waits for others", () => {
     expect(await mesh.http.ended(again.id)).toMatchObject({ status: "completed", waitsFor: [] });
   });
 
-  test("runs at once after what has completed already, at its own time where that is later", async () => {
+  test("runs immediately if they have already completed, or at its own start time if later", async () => {
     const { id: done } = await submit({});
     await mesh.http.ended(done);
 
@@ -175,7 +175,7 @@ describe("a task that waits for others", () => {
     expect(waitedMs).toBeGreaterThanOrEqual(400);
   });
 
-  test("is cancelled with those behind it where one of them fails; a chain that wants to run runs", async () => {
+  test("is cancelled with its dependents if one fails, unless its policy is run", async () => {
     const root = await held();
     const chain = await submit({ after: [root.id] });
     const behind = await submit({ after: [chain.id] });
@@ -192,10 +192,10 @@ describe("a task that waits for others", () => {
     expect(runs(chain.id) + runs(behind.id)).toBe(0);
   });
 
-  test("fans out to thousands, a bounded number in each entry", async () => {
+  test("fans out to thousands, with a bounded number per entry", async () => {
     const root = await held();
     const items = Array.from({ length: 1_500 }, (_, at) => ({
-      // A busy machine may not answer in time: it can be sent again.
+      // The key makes it safe to resend the batch if a busy machine times out.
       idempotencyKey: `fan-${at}`,
       type: "note",
       queue: "fan",
@@ -213,7 +213,7 @@ describe("a task that waits for others", () => {
 });
 
 describe("progress", () => {
-  test("is shown with the task as its handler reports it, and starts anew with each attempt", async () => {
+  test("is shown as the handler reports it, and resets with each attempt", async () => {
     const data = { percents: [10, 42], ms: 60_000 };
     const { id } = await submit({ type: "progressing", data, timeoutMs: 1_500, maxAttempts: 2 });
     const shown = (percent: number) =>
@@ -232,7 +232,7 @@ describe("progress", () => {
   });
 });
 
-describe("a submission is refused with 422", () => {
+describe("a submission is rejected with 422", () => {
   test.each([
     ["an unknown task in after", { after: [ulid()] }, "after"],
     ["what is no id in after", { after: ["x"] }, "after.0"],
@@ -242,7 +242,7 @@ describe("a submission is refused with 422", () => {
     ["a deadline before its time", { delayMs: 500, deadlineMs: 500 }, "deadlineMs"],
     ["no time at all", { deadlineMs: 0 }, "deadlineMs"],
     ["a long unique key", { uniqueKey: "k".repeat(257) }, "uniqueKey"],
-  ])("that has %s, naming the field", async (_, more, field) => {
+  ])("if it has %s, naming the field", async (_, more, field) => {
     const { status, body } = await post(more);
 
     expect({ status, code: body.code, field: body.field }).toEqual({

@@ -1,5 +1,5 @@
-// The check of the invariants sees each kind of breach: a check that finds nothing anywhere would
-// prove nothing of the meshes that it is run on.
+// Tests that the invariant checker detects each kind of violation. Otherwise, passing it would prove nothing
+// about a mesh.
 import { describe, expect, test } from "vitest";
 import type { JournalLine } from "../support/journal.js";
 import type { RoleChange, Submission } from "../support/mesh-history.js";
@@ -62,11 +62,11 @@ const whole = {
 };
 
 describe("the invariants", () => {
-  test("hold of a task that ran once", () => {
+  test("hold for a task that ran once", () => {
     expect(faultsOf(whole)).toEqual([]);
   });
 
-  test("hold of a task that was taken away from a node which had been told to stop", () => {
+  test("hold for a task that was reassigned after its first handler was aborted", () => {
     const history = [attempt("n1", 5, "lost"), attempt("n2", 9, "completed")];
     const lines = [
       line("started", "n1", 5, 10),
@@ -115,7 +115,7 @@ describe("the invariants", () => {
       { lines: [line("started", "n2", 5, 10), line("ended", "n2", 5, 20)] },
     ],
     ["term 1 had several leaders: n1, n2", { roles: [leads("n1", 1), leads("n2", 1)] }],
-  ])("do not hold where %s", (fault, breach) => {
+  ])("are violated if %s", (fault, breach) => {
     expect(faultsOf({ ...whole, ...breach })).toContain(fault);
   });
 });

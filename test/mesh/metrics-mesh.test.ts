@@ -1,4 +1,5 @@
-// The metrics of a mesh of real nodes: summed over all of them, whoever leads, and as docs/operations/monitoring.md has them.
+// Tests that a real mesh's metrics sum correctly across nodes and leader changes, and match
+// docs/operations/monitoring.md.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -31,7 +32,7 @@ async function textAt(url: string): Promise<string> {
   return answer.text();
 }
 
-/** What each node exports, by its id. */
+/** Returns each node's metrics text, keyed by node ID. */
 async function texts(): Promise<ReadonlyMap<string, string>> {
   const targets = await mesh.http.expectOk<readonly Target[]>("GET", "/metrics/targets");
   const read = targets.map(async ({ targets: [address], labels }): Promise<[string, string]> => {
@@ -56,7 +57,7 @@ async function run(count: number): Promise<void> {
 }
 
 describe("the metrics of a mesh", () => {
-  test("count each task once, whoever leads", async () => {
+  test("count each task once across a leader change", async () => {
     await run(20);
     await waitFor("20 are counted", async () => {
       return (await sumOverNodes("taskmesh_tasks_completed_total")) === 20;
@@ -80,7 +81,7 @@ describe("the metrics of a mesh", () => {
     expect(telling).toHaveLength(1);
   });
 
-  test("have what the page about them says, no more and no less", async () => {
+  test("match the documentation exactly", async () => {
     const exported = [...(await allNodes()), parseMetrics(await gatewayText())].flatMap((all) => [
       ...all,
     ]);
@@ -109,7 +110,7 @@ describe("the metrics of a mesh", () => {
     }
   });
 
-  test("have the buckets that alerts count on", async () => {
+  test("have the buckets that alerts rely on", async () => {
     const [metrics] = await allNodes();
     const bounds = (name: string) => {
       const buckets = (metrics?.get(name)?.series ?? []).filter((one) =>
@@ -133,10 +134,10 @@ describe("the metrics of a mesh", () => {
     ]);
   });
 
-  test("tell of all but the tasks while Redis hangs", async () => {
+  test("omit only the task counts while Redis hangs", async () => {
     mesh.redis.freeze();
     try {
-      // So that what was known before is known to be old.
+      // Makes the cached counts stale.
       await run(1);
       const nodes = await allNodes();
 
@@ -147,7 +148,7 @@ describe("the metrics of a mesh", () => {
     }
   });
 
-  test("are to promtool's taste", async (context) => {
+  test("pass promtool's checks", async (context) => {
     if (!(await runProgram("promtool", ["--version"])).ok) context.skip("promtool is missing");
     const all = [...(await texts()).values(), await gatewayText()];
 
@@ -158,7 +159,7 @@ describe("the metrics of a mesh", () => {
     expect(found).toEqual(all.map(() => ({ ok: true, output: "" })));
   });
 
-  test("are scraped by a real Prometheus from the nodes that the gateway names", async (context) => {
+  test("are scraped by a real Prometheus from the nodes that the gateway lists", async (context) => {
     if (!(await runProgram("prometheus", ["--version"])).ok) context.skip("prometheus is missing");
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-prometheus-"));
     const [port = 0] = await freePorts(1);

@@ -1,5 +1,5 @@
-// A call that changes something, sent again to a mesh of real nodes: it does nothing more, and gives the
-// first answer, whoever leads by then.
+// Tests that a repeated mutating call has no further effect and returns the first response, even after a leader
+// change, on a real mesh.
 import { randomUUID } from "node:crypto";
 import { type ServiceError, status } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -17,7 +17,7 @@ const send = (method: string, path: string, key: string, body?: unknown) =>
     "idempotency-key": key,
   });
 
-/** What a node answers over gRPC. */
+/** Makes a gRPC call and returns its response. */
 function answered<Request, Response>(
   call: (request: Request, done: (error: ServiceError | null, answer: Response) => void) => unknown,
   request: Request,
@@ -42,7 +42,7 @@ async function changeLeader(): Promise<void> {
   await mesh.http.expectOk("POST", "/cluster/transfer", { to });
 }
 
-test("a retry that is repeated with its key runs the task once, also at the next leader", async () => {
+test("a retry repeated with the same key runs the task once, even after a leader change", async () => {
   const id = await deadTask();
   const first = await send("POST", `/tasks/${id}/retry`, "retry-once");
   const ended = await mesh.http.ended(id);
@@ -55,7 +55,7 @@ test("a retry that is repeated with its key runs the task once, also at the next
   expect((await mesh.http.task(id)).history).toEqual(ended.history);
 });
 
-test("a refusal is repeated, too: the retry of a task that has completed is 409 however often", async () => {
+test("a rejection is also repeated: retrying a completed task returns the same 409", async () => {
   const { id } = await mesh.http.submit({ type: "process", data: "x" });
   await mesh.http.ended(id);
 
@@ -67,14 +67,14 @@ test("a refusal is repeated, too: the retry of a task that has completed is 409 
   expect(again.body.detail).toBe(first.body.detail);
 });
 
-test("a call without a key is one of its own each time", async () => {
+test("calls without a key are not deduplicated", async () => {
   const { id } = await mesh.http.submit({ type: "process", data: "x", delayMs: 600_000 });
 
   expect((await mesh.http.call("DELETE", `/tasks/${id}`)).status).toBe(200);
   expect((await mesh.http.call("DELETE", `/tasks/${id}`)).status).toBe(409);
 });
 
-test("a copy that an old leader hands on late does nothing", async () => {
+test("a duplicate forwarded late by an old leader has no effect", async () => {
   const { id } = await mesh.http.submit({ type: "process", data: "x", delayMs: 600_000 });
   const operation = { id: randomUUID(), expiresAtMs: Date.now() + 60_000, fingerprint: "" };
   const leader = await mesh.leader();
@@ -91,7 +91,7 @@ test("a copy that an old leader hands on late does nothing", async () => {
   expect((await mesh.http.task(id)).status).toBe("completed");
 });
 
-test("another body under the same key is refused, on every call that takes a key", async () => {
+test("a different body with the same key is rejected", async () => {
   const first = await send("PUT", "/queues/keyed", "one-body", { concurrency: 3 });
   const same = await send("PUT", "/queues/keyed", "one-body", { concurrency: 3 });
   const other = await send("PUT", "/queues/keyed", "one-body", { concurrency: 4 });
@@ -100,7 +100,7 @@ test("another body under the same key is refused, on every call that takes a key
   expect(other.body.code).toBe("key_reused");
 });
 
-test("over gRPC the same: an operation that asks for something else than before is refused", async () => {
+test("an operation ID reused for a different gRPC request is rejected", async () => {
   const later = { type: "process", delayMs: 600_000 };
   const [first, other] = await Promise.all([mesh.http.submit(later), mesh.http.submit(later)]);
   const operation = { id: randomUUID(), expiresAtMs: Date.now() + 60_000, fingerprint: "" };
@@ -128,7 +128,7 @@ test("over gRPC the same: an operation that asks for something else than before 
   expect((await mesh.http.task(other.id)).status).toBe("scheduled");
 });
 
-test("a pause that is repeated does not undo what came after it", async () => {
+test("a repeated pause does not undo a later resume", async () => {
   const first = await send("POST", "/queues/held/pause", "pause-once");
   await mesh.http.expectOk("POST", "/queues/held/resume");
 
@@ -139,7 +139,7 @@ test("a pause that is repeated does not undo what came after it", async () => {
   expect(await mesh.http.expectOk("GET", "/queues/held")).toMatchObject({ paused: false });
 });
 
-test("dead letters are taken once, however often the call is repeated", async () => {
+test("a repeated retry or drop of dead letters applies once", async () => {
   const id = await deadTask();
   const first = await send("POST", "/dead-letters/retry", "letters-once", { ids: [id] });
   await mesh.http.ended(id);
@@ -155,7 +155,7 @@ test("dead letters are taken once, however often the call is repeated", async ()
   expect(droppedAgain.body).toEqual(dropped.body);
 });
 
-test("schedules are put and deleted once, and the first answer is given again", async () => {
+test("a repeated schedule put or delete applies once and returns the first response", async () => {
   const body = { cron: "0 0 1 1 *", task: { type: "process" } };
   const put = await send("PUT", "/schedules/yearly", "put-once", body);
   const putAgain = await send("PUT", "/schedules/yearly", "put-once", body);
@@ -167,7 +167,7 @@ test("schedules are put and deleted once, and the first answer is given again", 
   expect(deletedAgain.body).toEqual(deleted.body);
 });
 
-test("leadership is handed over once", async () => {
+test("a repeated leadership transfer applies once", async () => {
   const [to = ""] = await mesh.followers();
   const first = await send("POST", "/cluster/transfer", "transfer-once", { to });
   const again = await send("POST", "/cluster/transfer", "transfer-once", { to });

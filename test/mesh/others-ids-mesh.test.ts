@@ -1,4 +1,4 @@
-// Ids of others open nothing to whoever knows them: neither that of a worker nor that of a call.
+// Tests that knowing another caller's worker or operation ID grants no access.
 import { credentials, Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
@@ -30,7 +30,7 @@ function worker(node: string, token: string, given: TaskToRun[] = []): RawWorker
   return raw;
 }
 
-test.each(["n1", "n2"])("a caller of fewer queues takes no worker's place, at %s", async (node) => {
+test.each(["n1", "n2"])("a caller with a narrower scope cannot take over a worker's session at %s", async (node) => {
   const type = `secret-${node}`;
   const session = `session${node}`;
   const given: TaskToRun[] = [];
@@ -71,7 +71,7 @@ function removeSchedule(name: string, token: string, id = `tidy-${name}`): Promi
   });
 }
 
-test("a call is not answered with what another caller was told under its id", async () => {
+test("an operation ID does not return another caller's response", async () => {
   const put = async (name: string, queue: string): Promise<void> => {
     const task = { type: "process", queue, data: "secret" };
     await mesh.http.expectOk("PUT", `/schedules/${name}`, { cron: "0 0 1 1 *", task });
@@ -80,7 +80,7 @@ test("a call is not answered with what another caller was told under its id", as
 
   expect(await removeSchedule("gone", all)).toContain("secret");
   expect(await removeSchedule("gone", mail)).toBe("there is no schedule gone");
-  // His own call is still the same one when it comes again.
+  // The caller's own repeated call is still deduplicated.
   await put("his", "mail");
   const [first, second] = [await removeSchedule("his", mail), await removeSchedule("his", mail)];
   expect([first, second]).toEqual([expect.stringContaining("secret"), first]);
@@ -89,7 +89,7 @@ test("a call is not answered with what another caller was told under its id", as
   }
 });
 
-/** The parent that the task was given, or why there is no task. */
+/** Returns the new task's parent, or the error message. */
 function submitAs(token: string, fields: Partial<SubmitTaskRequest>): Promise<string | undefined> {
   const client = new TaskServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
   const nothing = SubmitTaskRequest.decode(new Uint8Array());
@@ -104,7 +104,7 @@ function submitAs(token: string, fields: Partial<SubmitTaskRequest>): Promise<st
 
 const NOBODYS = "01JD3V7Z8Q4W2N6T5R9XKBMCFA";
 
-test("a parent of another queue is taken as one that there is not", async () => {
+test("a parent in another queue is treated as nonexistent", async () => {
   const foreign = await mesh.http.submit({ type: "process", queue: "reports" });
 
   expect(await submitAs(mail, { parent: foreign.id })).toBe(foreign.id);
@@ -116,7 +116,7 @@ test.each<[string, Partial<SubmitTaskRequest>]>([
   ["with another field at fault", { type: "" }],
   ["of a type that there is not", { type: "none such" }],
 ])(
-  "a submission %s that waits for a task of another queue is told that there is none",
+  "a submission %s that depends on a task in another queue sees it as nonexistent",
   async (_what, fields) => {
     const { id } = await mesh.http.submit({ type: "process", queue: "reports" });
     const toldOf = async (after: string): Promise<string | undefined> =>

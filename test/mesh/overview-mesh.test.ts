@@ -1,4 +1,4 @@
-// GET /overview tells the story of an election as it went: what each node did, in one order, in words.
+// Tests that GET /overview describes each node's part in an election, in order and in plain text.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Frame, Happening } from "../../src/contract/resources/overview.js";
 import { EventClient } from "../support/event-client.js";
@@ -24,7 +24,7 @@ const told = (what: string, is: (one: Happening) => boolean): Promise<Happening>
 const isAfter = (one: Happening, term: number): boolean => (one.term ?? 0) > term;
 
 describe("the overview", { timeout: 90_000 }, () => {
-  test("shows every node by its own account, the links between them, and the counts", async () => {
+  test("shows each node's own status, the links between them and the counts", async () => {
     const leader = await mesh.leader();
     await mesh.submitMany(3, { type: "note" });
 
@@ -47,7 +47,7 @@ describe("the overview", { timeout: 90_000 }, () => {
     expect(frame.links).toHaveLength(6);
   });
 
-  test("tells how a leader that is cut off is replaced, in the order in which it went", async () => {
+  test("reports the replacement of a partitioned leader in order", async () => {
     const old = await mesh.leader();
     const { term } = await shows("it leads", ({ leaderId }) => leaderId === old);
     const others = await mesh.followers();
@@ -63,7 +63,7 @@ describe("the overview", { timeout: 90_000 }, () => {
     expect(elected.text).toBe(
       `${nodeId ?? ""} won term ${won ?? 0} with 2 of 3 votes and is the leader`,
     );
-    // It may ask again before it wins.
+    // It may repeat its request before it wins.
     const kinds = new Set(own.map(({ kind }) => kind).filter((kind) => kind !== "vote"));
     expect([...kinds].slice(0, 3)).toEqual(["pre-vote", "campaign", "leader"]);
     expect(new Set(cuts.map(({ facts }) => [facts["from"], facts["to"]].sort().join()))).toEqual(
@@ -71,7 +71,7 @@ describe("the overview", { timeout: 90_000 }, () => {
     );
   });
 
-  test("shows the one that is cut off as lost, and believes the newer term", async () => {
+  test("shows the partitioned node as lost and follows the newer term", async () => {
     const cutOff = await shows("it is lost", ({ nodes }) =>
       nodes.some(({ state }) => state === "lost"),
     );
@@ -86,7 +86,7 @@ describe("the overview", { timeout: 90_000 }, () => {
     );
   });
 
-  test("goes on behind the last id, and begins with what it remembers for whoever is new", async () => {
+  test("resumes after the last ID, and sends new clients its history", async () => {
     const { id, text } = await told("somebody won", ({ kind }) => kind === "leader");
     const later = client.happenings.slice(client.happenings.findIndex((one) => one.id === id) + 1);
     const headers = { accept: "application/json" };
@@ -99,7 +99,7 @@ describe("the overview", { timeout: 90_000 }, () => {
     expect(rest.body.happenings.slice(0, later.length)).toEqual(later);
   });
 
-  test("shows a node that says nothing more as silent, and for how long", async () => {
+  test("shows an unresponsive node as silent, with the duration", async () => {
     const id = await mesh.follower();
     await mesh.stopNode(id);
 

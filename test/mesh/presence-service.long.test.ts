@@ -90,7 +90,7 @@ describe("by default", () => {
     ["a fourth slot", "slot", [{ workerId: "a~1", slot: 3 }]],
     ["a changed ID", "worker_id", ["a~1", "a~1", "b~1"].map((workerId) => ({ workerId, slot: 0 }))],
     ["a changed slot", "slot", [0, 0, 1].map((slot) => ({ workerId: "a~1", slot }))],
-  ] as const)("%s is rejected, which is no evidence of a crash", async ([, field, pings]) => {
+  ] as const)("%s is rejected and not treated as a crash", async ([, field, pings]) => {
     const { code, details } = await hold(pings).ended;
 
     expect(code).toBe(status.INVALID_ARGUMENT);

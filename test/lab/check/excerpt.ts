@@ -13,7 +13,7 @@ const LINES_BEFORE_CALL = 7;
 const LINES_AT_END = 5;
 const NODE_IDS = /\b[nw]\d+\b/g;
 const FAULTS = /^crashes|connected|^the link/;
-/** The random number that a forwarded read travels under. */
+/** The random ID of a forwarded read. */
 const READ_ID = / #\d{6,}/;
 const TIME_COLUMN = 10;
 

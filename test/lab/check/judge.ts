@@ -14,7 +14,7 @@ const NO_VIOLATION = "No other property broke in these runs, but a result was wr
 const CONSOLE_METHODS = ["log", "info", "debug", "warn", "error"] as const;
 
 /**
- * Prefers a broken property to a merely wrong result, because it shows why the rule exists.
+ * Prefers a violated property to a merely wrong result, because it shows why the rule exists.
  *
  * @param file the learner's file, to locate exceptions
  * @param onProgress called before each run

@@ -1,4 +1,4 @@
-// The properties that a check can report as broken, in the learner's terms.
+// The properties that a check can report as violated, in the learner's terms.
 import type { Rule, Violation } from "../../simulation/violation.js";
 
 export interface Property {
@@ -42,7 +42,7 @@ const BY_RULE: Partial<Record<Rule, PropertyName>> = {
   "liveness under lasting cuts": "liveness",
 };
 
-/** The core asserts some properties itself, before the simulator can see them break. */
+/** The core asserts some properties itself, before the simulator can detect a violation. */
 const BY_ASSERTION: readonly (readonly [RegExp, PropertyName])[] = [
   [/second vote/, "one vote per term"],
   [/two leaders/, "election safety"],

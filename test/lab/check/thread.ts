@@ -1,4 +1,4 @@
-// Entry of the thread that runs a check. It is bundled together with the learner's code.
+// The entry point of the thread that runs a check. It is bundled with the learner's code.
 import { parentPort, workerData } from "node:worker_threads";
 import type { Solution } from "../substitute.js";
 import { judge } from "./judge.js";

@@ -1,4 +1,4 @@
-// What the leader and the workers of the ownership scenario share.
+// Types and constants shared by the leader and workers of the ownership scenario.
 import type { EventQueue } from "../../simulation/event-queue.js";
 import type { Prng } from "../../simulation/prng.js";
 import type { Trace } from "../../simulation/trace.js";

@@ -12,7 +12,7 @@ export function raftRun(seed: number, nodes: number): Run {
   };
 }
 
-/** Creates real cores that tell the observer, if any, which one is running. */
+/** Creates real cores that notify the observer, if any, of which one is running. */
 export function coresFor(observer: Observer | undefined): CoreFactory {
   return (options) => {
     const core = new RaftCore(options);

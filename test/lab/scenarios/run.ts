@@ -1,4 +1,4 @@
-// What the scenarios have in common.
+// Types shared by all scenarios.
 
 export interface Observer {
   readonly onLine: (line: string) => void;
@@ -6,5 +6,5 @@ export interface Observer {
   readonly onEnter: (node: string) => void;
 }
 
-/** One deterministic simulation. Throws if a property is broken. */
+/** One deterministic simulation. Throws if a property is violated. */
 export type Run = (observer?: Observer) => void;

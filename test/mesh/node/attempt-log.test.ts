@@ -4,7 +4,7 @@ import type { FailedResult } from "../../../src/worker/attempts/executor.js";
 import { failureOf } from "../../../src/worker/attempts/outcome.js";
 import { assignmentOf } from "../../worker/support.js";
 
-/** The lines of warning that a result leaves. */
+/** Returns the warnings that are logged for a result. */
 function warningsOf(result: FailedResult): readonly (readonly [unknown, string])[] {
   const warnings: [unknown, string][] = [];
   const warn = (fields: unknown, message: string): void => {
@@ -14,8 +14,8 @@ function warningsOf(result: FailedResult): readonly (readonly [unknown, string])
   return warnings;
 }
 
-describe("what a failed attempt leaves in the log of its node", () => {
-  test("is one line that names task, type, attempt and error, with the stacks of its causes", () => {
+describe("the node's log of a failed attempt", () => {
+  test("is one line with the task, type, attempt, error and the stacks of its causes", () => {
     const error = new Error("no image", { cause: new RangeError("too short") });
 
     const [[fields, message] = [], ...more] = warningsOf({
@@ -37,7 +37,7 @@ describe("what a failed attempt leaves in the log of its node", () => {
     expect(more).toEqual([]);
   });
 
-  test("says why it was handed back", () => {
+  test("gives the reason for a hand-back", () => {
     const reason = "the handler host ended: resize (task t2) called process.exit(1)";
 
     expect(warningsOf({ kind: "given-back", reason, lost: false })).toEqual([

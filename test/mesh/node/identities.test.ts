@@ -1,5 +1,5 @@
-// Who is who: a data folder starts as the node and in the mesh that it is of, and a call that was meant
-// for another mesh or another node is refused with whose it is.
+// Tests identity checks. A data directory starts only as its own node in its own mesh, and a call meant for
+// another mesh or node is rejected with the receiver's identity.
 import { credentials, status } from "@grpc/grpc-js";
 import { cp } from "node:fs/promises";
 import path from "node:path";
@@ -42,7 +42,7 @@ function clusterAs(caller: Caller | undefined): Promise<GetClusterResponse> {
   });
 }
 
-/** What a stream that is opened as another one's ends with. */
+/** Resolves with the error that closes a stream. */
 function endOf(stream: NodeJS.EventEmitter): Promise<unknown> {
   return new Promise((resolve) => {
     stream.on("data", () => undefined);
@@ -50,7 +50,7 @@ function endOf(stream: NodeJS.EventEmitter): Promise<unknown> {
   });
 }
 
-test("a data folder is not started under another id", async () => {
+test("a data directory does not start under another node ID", async () => {
   await cp(path.join(foldersOfNodes(), "n1"), path.join(foldersOfNodes(), "n2"), {
     recursive: true,
   });
@@ -63,7 +63,7 @@ test("a data folder is not started under another id", async () => {
   });
 });
 
-test("a data folder is not started in a mesh of another name", async () => {
+test("a data directory does not start under another mesh name", async () => {
   await mesh.stopNode("n1");
 
   const started = mesh.startNode("n1", { mesh: "renamed" });
@@ -77,7 +77,7 @@ test("a data folder is not started in a mesh of another name", async () => {
   await mesh.startNode("n1");
 });
 
-test("a call for another mesh is refused with whose node it reached, one that says nothing is not", async () => {
+test("a call for another mesh is rejected with the node's identity, but one that names no mesh is accepted", async () => {
   const refused: unknown = await clusterAs(OTHER).catch((error: unknown) => error);
 
   expect(refused).toMatchObject({ code: status.FAILED_PRECONDITION });
@@ -88,7 +88,7 @@ test("a call for another mesh is refused with whose node it reached, one that sa
   expect((await clusterAs(undefined)).members).toHaveLength(1);
 });
 
-test("a call for another mesh of the same name is refused by its id", async () => {
+test("a call for another mesh with the same name is rejected by mesh ID", async () => {
   const namesake = { mesh: "test", meshId: () => "01ANOTHER" };
 
   const refused: unknown = await clusterAs(namesake).catch((error: unknown) => error);
@@ -99,7 +99,7 @@ test("a call for another mesh of the same name is refused by its id", async () =
 const recover = (folder: string) =>
   recoverFromSurvivor({ folder, redis: undefined }, "test", { nowMs: Date.now() });
 
-test("a node whose mesh was given up is told which one has taken its place", async () => {
+test("a node of a superseded mesh learns its successor's ID", async () => {
   await mesh.stopNode("n1");
   const { meshId } = await recover(path.join(foldersOfNodes(), "n1"));
   const storage = await identityIn(path.join(foldersOfNodes(), "n1"));
@@ -122,7 +122,7 @@ test("a node whose mesh was given up is told which one has taken its place", asy
   links.close();
 });
 
-test("a data folder that a recovery was ended on does not start", async () => {
+test("a data directory does not start after an interrupted recovery", async () => {
   await mesh.stopNode("n1");
   const dir = path.join(foldersOfNodes(), "n1");
   const storage = await openRaftStorage({ dir });
@@ -138,7 +138,7 @@ test("a data folder that a recovery was ended on does not start", async () => {
   await mesh.whole(1);
 });
 
-test("streams of Raft and of workers are refused to another mesh, and for another node", async () => {
+test("Raft and worker streams for another mesh or node are rejected", async () => {
   const options = (caller: Caller, receiver: string) => ({
     interceptors: introducedTo(caller, receiver),
   });
@@ -158,7 +158,7 @@ test("streams of Raft and of workers are refused to another mesh, and for anothe
   worker.close();
 });
 
-test("a gateway that finds nodes of another mesh at its addresses says so", async () => {
+test("a gateway reports that its addresses belong to another mesh's nodes", async () => {
   const [port = 0] = await freePorts(1);
   const { config } = mesh;
   const members = [{ id: "n1", address: mesh.addressOf("n1") }];

@@ -1,4 +1,4 @@
-// What a node does when the log says that it is to leave.
+// Tests how a node reacts to a committed drain command.
 import { describe, expect, test } from "vitest";
 import { NodeDrain } from "../../../src/node/assembly/node-worker.js";
 import { DrainTable } from "../../../src/queue/state/drain-table.js";
@@ -29,8 +29,8 @@ const decide = (drains: DrainTable, nodeId: string, startedAtMs: number): void =
     commands: [{ kind: { $case: "drainNode", value: { nodeId, startedAtMs } } }],
   });
 
-describe("a node that is to leave", () => {
-  test("lets others lead, says so and ends its work, once", () => {
+describe("a draining node", () => {
+  test("yields leadership, announces the drain and stops its work, exactly once", () => {
     const drains = new DrainTable();
     const { drain, did } = drainOf(drains);
     drain.check();
@@ -43,7 +43,7 @@ describe("a node that is to leave", () => {
     expect(did).toEqual(["yield", "announce", "end work"]);
   });
 
-  test("goes on where the decision was about another node, or about a process before it", () => {
+  test("ignores a drain for another node or for an earlier process", () => {
     const drains = new DrainTable();
     const { drain, did } = drainOf(drains);
 

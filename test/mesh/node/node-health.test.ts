@@ -1,4 +1,4 @@
-// What a node says of its services: by a table of conditions, and by a real client of real nodes.
+// Tests a node's gRPC health statuses against a table of conditions, and with a real client and real nodes.
 import { credentials } from "@grpc/grpc-js";
 import { afterEach, describe, expect, test } from "vitest";
 import { HEALTH_SERVICES } from "../../../src/node/api/server/health-service.js";
@@ -33,8 +33,8 @@ const down = (condition: Partial<NodeCondition>): string[] => {
   return HEALTH_SERVICES.filter((name) => !serving[name]);
 };
 
-describe("the services of a node", () => {
-  test("all serve at the leader of a mesh that may be hurt", () => {
+describe("a node's services", () => {
+  test("are all serving on the leader when chaos is enabled", () => {
     expect(down({})).toEqual([]);
   });
 
@@ -49,7 +49,7 @@ describe("the services of a node", () => {
     ],
     ["that is to leave", { isDraining: true }, [...FOR_CLIENTS]],
     ["whose links may not be impaired", { mayImpairLinks: false }, ["mesh.v1.ChaosService"]],
-  ])("of one %s: some do not serve", (_, condition, names) => {
+  ])("are not all serving on a node %s", (_, condition, names) => {
     expect(new Set(down(condition))).toEqual(new Set(names));
   });
 });
@@ -60,7 +60,7 @@ afterEach(() => {
   for (const client of clients.splice(0)) client.close();
 });
 
-/** What Watch has told of a service so far; the cuts between nodes do not concern it. */
+/** Collects a service's statuses from Watch. Partitions between nodes do not affect this stream. */
 function watch(mesh: TestMesh, id: string, service: string): ServingStatus[] {
   const client = new HealthClient(mesh.nodes.get(id)?.address ?? "", credentials.createInsecure());
   clients.push(client);

@@ -1,5 +1,5 @@
-// Two processes that start as one node at the same moment: neither answers yet when the other looks for it,
-// and still one of them alone takes part.
+// Starts two processes as the same node simultaneously. Neither responds yet when the other checks for it, but
+// only one may participate.
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -20,7 +20,10 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true }));
 
-/** Starts n1 on both data folders at once, at addresses of their own; why it was refused, for each that was. */
+/**
+ * Starts n1 on both data directories concurrently, at different addresses. Returns the error of each start that
+ * failed.
+ */
 async function startBoth(
   dataDirs: readonly [string, string],
   more: Partial<Config> = {},
@@ -38,7 +41,7 @@ async function startBoth(
   return refused;
 }
 
-test("of a data folder and its copy one goes on with the log", async () => {
+test("only one of a data directory and its copy continues the log", async () => {
   const { dataDir } = mesh.config.nodes;
   await mesh.stopNode("n1");
   const isState = (file: string): boolean => !path.basename(file).startsWith("lock");
@@ -50,7 +53,7 @@ test("of a data folder and its copy one goes on with the log", async () => {
   expect(await startBoth([dataDir, folder])).toEqual(REJECTED);
 }, 30_000);
 
-test("of two with empty folders one founds the mesh", async () => {
+test("only one of two nodes with empty directories bootstraps the mesh", async () => {
   const folders = [path.join(folder, "a"), path.join(folder, "b")] as const;
 
   expect(await startBoth(folders, { mesh: "twins" })).toEqual(REJECTED);

@@ -1,4 +1,4 @@
-// One name, one process: who comes second ends, or is not heard, and the mesh stays as it is.
+// Tests that only one process runs under a node ID. A duplicate exits or is ignored, and the mesh is unchanged.
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -36,14 +36,14 @@ async function membersAreAsBefore(): Promise<void> {
   );
 }
 
-test("a node with an empty folder does not start under the name of one that lives", async () => {
+test("a node with an empty directory does not start under a live node's ID", async () => {
   await expect(second()).rejects.toThrow(
     `another process is running as n2 at ${mesh.addressOf("n2")}: stop it`,
   );
   await membersAreAsBefore();
 });
 
-test("nor does one on a copy of its folder", async () => {
+test("a node does not start on a copy of a live node's directory", async () => {
   const own = path.join(mesh.config.nodes.dataDir, "nodes", "n2");
   const isState = (file: string): boolean => !path.basename(file).startsWith("lock");
   cpSync(own, path.join(dataDir, "nodes", "n2"), { recursive: true, filter: isState });
@@ -52,7 +52,7 @@ test("nor does one on a copy of its folder", async () => {
   await membersAreAsBefore();
 });
 
-test("messages to a voter do not go where a process without a log asks to join in its name", async () => {
+test("a voter's messages are not redirected to an empty process that registers under its ID", async () => {
   const [voter = "", other = ""] = await mesh.followers();
   const registry = new Registry({
     mesh: "test",
@@ -68,7 +68,7 @@ test("messages to a voter do not go where a process without a log asks to join i
   await writer.start();
   await waitFor("it is seen", () => registry.watch.get(voter)?.address === address);
 
-  // The two that are left need one another.
+  // The two remaining nodes need each other for a quorum.
   mesh.kill(other);
   await mesh.submitMany(20, { type: "note" });
 
@@ -78,7 +78,7 @@ test("messages to a voter do not go where a process without a log asks to join i
   await membersAreAsBefore();
 }, 60_000);
 
-test("of two that live under one name the later one stays, which came while the first was silent", async () => {
+test("of two live processes with one ID, the one that started while the other was unresponsive wins", async () => {
   const [id = ""] = await mesh.followers();
   const address = mesh.addressOf(id);
   const clients = new ClientPool();
@@ -92,18 +92,18 @@ test("of two that live under one name the later one stays, which came while the 
     `another process started as ${id} at ${address} while this one was unresponsive`,
   );
   expect(await heirOf(later, first)).toBeUndefined();
-  // Of one that has ended, or never answered, nothing but its record is left.
+  // A process that has exited or never responded leaves only its registry record.
   expect(await heirOf(first, { ...later, address: "127.0.0.1:2" })).toBeUndefined();
 });
 
-test("a node whose disk went back ends with a line that says what to do", () => {
+test("a node whose disk was rolled back exits with one line of advice", () => {
   const failure = asNodeFailure(new LogWentBack(15, 13));
 
   expect(failure).toBeInstanceOf(NodeFailure);
   expect(failure).toHaveProperty("exitLine", expect.stringContaining("start with an empty one"));
 });
 
-test("a container that shares the address of another one finds it there, a restarted process is not kept out", async () => {
+test("a container that shares another's address detects it, but a restarted process is not blocked", async () => {
   const address = mesh.addressOf("n2");
   const clients = new ClientPool();
   const seen = await responders(clients, address);

@@ -1,5 +1,4 @@
-// Cuts at the worst moment: while the mesh changes its members, while a snapshot is on its way, and
-// no cut at all, but every node stopped and started again.
+// Tests partitions during a membership change and during a snapshot transfer, and a rolling restart.
 import { describe, expect } from "vitest";
 import { COMPACTING } from "../../support/compacting.js";
 import { meshStories } from "../../support/mesh-stories.js";
@@ -8,7 +7,7 @@ import { waitFor } from "../../support/wait-for.js";
 
 const WAIT_LIMIT_MS = 60_000;
 
-/** The leader's log is in two configurations at once: a change of members is under way. */
+/** Whether the leader is in a joint configuration, with a membership change in progress. */
 function inTransition(mesh: TestMesh, leader: string): boolean {
   const membership = mesh.nodes.get(leader)?.raft.status().membership;
   return (membership?.outgoing.length ?? 0) > 0;
@@ -34,7 +33,7 @@ describe("every node", () => {
   });
 });
 
-describe("the leader is cut off while the members change", () => {
+describe("the leader is partitioned during a membership change", () => {
   const story = meshStories({ nodes: 5, membership: { voters: 3 } });
 
   story("and the remaining nodes complete the change", async (mesh) => {
@@ -65,13 +64,13 @@ describe("the leader is cut off while the members change", () => {
       return now.length === 3 && now.every(({ id }) => id !== leaving);
     });
     await load.stop();
-    // Started again, it is a node like any other.
+    // A restart makes it an ordinary node again.
     await mesh.stopNode(leaving);
     await mesh.startNode(leaving);
   });
 });
 
-describe("the leader is cut off while it sends a snapshot", () => {
+describe("the leader is partitioned while it sends a snapshot", () => {
   const story = meshStories({ nodes: 3, raft: COMPACTING });
 
   story("and the next one brings the follower up to date", async (mesh) => {
@@ -87,7 +86,7 @@ describe("the leader is cut off while it sends a snapshot", () => {
       },
       WAIT_LIMIT_MS,
     );
-    // A narrow link, so that the snapshot is on its way for a while.
+    // Limit the bandwidth, so that the snapshot stays in flight for a while.
     mesh.faults.impair(leader, away, { bytesPerSecond: 20_000 });
 
     await mesh.startNode(away);

@@ -1,4 +1,4 @@
-// Four nodes that part in the middle: neither half is a majority.
+// Splits four nodes evenly, so that neither half is a majority.
 import { describe, expect } from "vitest";
 import { meshStories } from "../../support/mesh-stories.js";
 import { waitFor } from "../../support/wait-for.js";
@@ -18,7 +18,7 @@ describe("two halves of four nodes", () => {
     await waitFor("every client has had an answer", () => {
       return mesh.history.submissions.length >= known + 6;
     });
-    // What was under way may have been committed before; the second answers are all refusals.
+    // Requests that were in flight may have committed before the split. No later one may be acknowledged.
     const answers = mesh.history.submissions.slice(known + 3).map(({ kind }) => kind);
     expect(answers).not.toContain("acknowledged");
 

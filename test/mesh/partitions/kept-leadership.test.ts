@@ -1,5 +1,5 @@
-// Links whose failure costs the leader nothing. Elections are patient here: on a busy machine a leader may
-// otherwise lose its place for want of time.
+// Tests link failures that must not depose the leader. The election timeout is long, because a busy machine
+// could otherwise cause an election.
 import { describe, expect } from "vitest";
 import { meshStories } from "../../support/mesh-stories.js";
 import { waitFor } from "../../support/wait-for.js";
@@ -24,8 +24,8 @@ describe("a link that is cut one way", () => {
   });
 });
 
-describe("a leader that is cut off from Redis alone", () => {
-  story("remains leader, and updates Redis once it is reachable", async (mesh) => {
+describe("a leader that is cut off only from Redis", () => {
+  story("goes on leading; Redis is brought up to date when it is back", async (mesh) => {
     const leader = await mesh.leader();
     const term = mesh.termOf(leader);
 
@@ -42,8 +42,8 @@ describe("a leader that is cut off from Redis alone", () => {
   });
 });
 
-describe("a follower that is cut off from all but Redis", () => {
-  story("gets no more tasks, and causes no election when it returns", async (mesh) => {
+describe("a follower that can reach only Redis", () => {
+  story("takes no more work, and disturbs nobody when it is back", async (mesh) => {
     const leader = await mesh.leader();
     const follower = await mesh.follower();
     const term = mesh.termOf(leader);
@@ -68,7 +68,7 @@ describe("a follower that is cut off from all but Redis", () => {
   });
 });
 
-describe("two groups that see each other through one node alone", () => {
+describe("two groups that are connected through only one node", () => {
   const ofFive = meshStories({ nodes: 5, membership: { voters: 5 }, raft: PATIENT });
   ofFive(
     "keep their leader, because a node that cannot reach it cannot depose it",

@@ -1,4 +1,4 @@
-// Five nodes in two groups: what the smaller one may do, and what a node that both reach changes.
+// Tests five nodes partitioned into a majority and a minority.
 import { describe, expect } from "vitest";
 import { meshStories } from "../../support/mesh-stories.js";
 import { waitFor } from "../../support/wait-for.js";

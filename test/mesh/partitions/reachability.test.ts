@@ -1,11 +1,11 @@
-// Whom the leader does not hear of: a node that others reach gives its tasks back when they tell it to;
-// one that nobody reaches keeps them as long as its lease may last.
+// Tests nodes that the leader cannot reach. A node that peers can reach hands back its tasks on their request.
+// A fully isolated node keeps them until its lease expires.
 import { describe, expect } from "vitest";
 import { meshStories } from "../../support/mesh-stories.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
-// Long enough that a busy machine finds the time to ask before it has run out, and to keep its leader.
+// Long enough for a busy machine to ask the peers before the lease expires, and to keep its leader.
 const story = meshStories({
   nodes: 3,
   worker: { leaseMs: 3_000 },
@@ -15,10 +15,10 @@ const story = meshStories({
 const reachabilityOf = async (mesh: TestMesh, id: string): Promise<string | undefined> =>
   (await mesh.http.workers()).find((worker) => worker.id === id)?.reachability;
 
-/** A follower, and the tasks that it runs. */
+/** Returns a follower and the tasks that it runs. */
 async function busyFollower(mesh: TestMesh) {
   const follower = await mesh.follower();
-  // One that has no lease yet would be given none of them.
+  // A follower without a lease would get none of the tasks.
   await mesh.whole(3);
   const tasks = await mesh.submitMany(9, { type: "hold", data: { ms: 6_000 } });
   const its = await waitFor("it runs some of them", () => {
@@ -32,8 +32,8 @@ async function busyFollower(mesh: TestMesh) {
 }
 
 /**
- * How each run of a task ended, from the last one on that node: one before it was handed back where the
- * node had only just got a lease again.
+ * Returns the outcomes of a task's attempts, starting with its last one on `node`. An earlier one may have been
+ * handed back if the node had only just regained its lease.
  */
 const outcomesFrom = async (mesh: TestMesh, node: string, id: string) => {
   const { history } = await mesh.http.ended(id);
@@ -41,7 +41,37 @@ const outcomesFrom = async (mesh: TestMesh, node: string, id: string) => {
   return history.slice(last).map(({ outcome }) => outcome);
 };
 
-describe("a follower whose link to the leader alone is cut", () => {
+describe("a follower that is cut off only from the leader", () => {
+  story("gives its tasks back through a peer, and is named so until it is back", async (mesh) => {
+    const leader = await mesh.leader();
+    const { follower, its } = await busyFollower(mesh);
+    expect(await reachabilityOf(mesh, follower)).toBe("direct");
+
+    mesh.faults.cut(leader, follower);
+
+    await waitFor("it is reached through a peer", async () => {
+      return (await reachabilityOf(mesh, follower)) === "through-peers";
+    });
+    const starts = () =>
+      mesh.journal.lines().filter(({ node, event }) => node === follower && event === "started")
+        .length;
+    const before = starts();
+    for (const id of its) {
+      // The follower cannot have reported this to the leader directly.
+      expect(await outcomesFrom(mesh, follower, id)).toEqual(["handed_back", "completed"]);
+    }
+    await mesh.submitMany(6, { type: "note" });
+    expect(starts()).toBe(before);
+    expect(mesh.leaderNow()).toBe(leader);
+
+    mesh.faults.heal();
+    await waitFor("it is reached again", async () => {
+      return (await reachabilityOf(mesh, follower)) === "direct";
+    });
+  });
+});
+
+describe("a fully isolated follower", () => {
   story(
     "returns its tasks through a peer, and is reported as indirectly reachable until it reconnects",
     async (mesh) => {

@@ -1,4 +1,4 @@
-// Three nodes of which single links fail: one way, now and then, or slowly.
+// Tests one-way, flapping and slow links in a three-node mesh.
 import { ulid } from "ulid";
 import { describe, expect } from "vitest";
 import { meshStories } from "../../support/mesh-stories.js";
@@ -37,7 +37,7 @@ describe("a link that flaps", () => {
   });
 });
 
-describe("a link that is slow, loses and repeats", () => {
+describe("a link that delays, drops and duplicates messages", () => {
   story("between all nodes loses nothing", async (mesh) => {
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
 
@@ -54,8 +54,8 @@ describe("a link that is slow, loses and repeats", () => {
   });
 });
 
-describe("a leader that was deposed and still reaches Redis and clients", () => {
-  story("acknowledges and writes nothing, and its tasks complete once", async (mesh) => {
+describe("a deposed leader that still reaches Redis and clients", () => {
+  story("acknowledges nothing, writes nothing, and what it ran counts once", async (mesh) => {
     const old = await mesh.leader();
     const followers = await mesh.followers();
     const tasks = await mesh.submitMany(9, { type: "stubborn", data: { ms: 1_500 } });
