@@ -25,7 +25,7 @@ import type { FamilyChanges } from "./family-changes.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import type { TaskChanges } from "./task-changes.js";
 
-/** How long tasks are looked for that match; what is found by then is changed. */
+/** Time limit for the search. The tasks found by then are changed. */
 const SEARCH_MS = 1_000;
 
 export interface BulkChangesOptions {
@@ -45,9 +45,10 @@ export class BulkChanges {
   }
 
   /**
-   * Changes the next tasks that match, of all that was acknowledged before; answers once Redis shows it.
-   * @throws QueueError "not_leader", "invalid_field", "invalid_cursor", "redis_unavailable", and what an
-   *   operation is refused with
+   * Changes the next page of matching tasks, including everything acknowledged before the call. Resolves once
+   * Redis reflects the change.
+   * @throws QueueError "not_leader", "invalid_field", "invalid_cursor", "redis_unavailable", or an operation's
+   *   rejection
    */
   async change(request: ChangeTasksRequest): Promise<ChangeTasksResponse> {
     const { action, filter, operation, descendants = false } = request;
@@ -67,7 +68,7 @@ export class BulkChanges {
     const { ids: found, nextCursor = "" } = await this.#find({ ...request, limit, cursor }, wanted);
     const successors = await changes.successorsOf(action === TaskAction.RETRY ? found : []);
     const ids = found.filter((id) => !successors.has(id));
-    // Where to go on is part of what the first try did: a repeated call is told the same.
+    // The next cursor is stored with the operation, so that a repeated call gets the same one.
     const note = Buffer.from(pass ? `${nextCursor} ${ids.length}` : nextCursor);
     const { known } = await family.withFirstDescendants(
       descendants ? ids : [],

@@ -1,4 +1,4 @@
-// What clients ask of the leader: submissions, cancellations, retries, and power over the mesh.
+// The leader's handlers for client calls: submissions, cancellations, retries and cluster administration.
 import { QueueError } from "../../contract/errors.js";
 import {
   type DrainWorkerRequest,
@@ -64,7 +64,7 @@ export interface LeaderOperationsOptions {
   readonly keeper: MembershipKeeper;
   readonly audit: Audit;
   readonly taskWhy: TaskWhy;
-  /** Told how long a call with submissions took until it was answered. */
+  /** Called with the latency of each submit call. */
   readonly onAcknowledged: (durationMs: number) => void;
 }
 
@@ -75,7 +75,7 @@ export class LeaderOperations
   readonly bulk: BulkChanges;
   readonly #changes: TaskChanges;
   readonly #family: FamilyChanges;
-  /** The hand-over under way. */
+  /** The leadership transfer in progress. */
   #transfer: Promise<TransferLeadershipResponse> | undefined;
 
   constructor(options: LeaderOperationsOptions) {
@@ -86,7 +86,7 @@ export class LeaderOperations
   }
 
   /**
-   * Results in the order of the items, each taken or refused alone.
+   * Returns a result for each item, in order. Items are accepted or rejected individually.
    * @throws QueueError "not_leader"
    */
   async submit(request: SubmitTasksRequest, timeoutMs: number): Promise<SubmitTaskResult[]> {
@@ -102,7 +102,7 @@ export class LeaderOperations
   }
 
   /**
-   * A pending task never runs, a running one is told to stop; answers once Redis shows it.
+   * Cancels a task, aborting it if it is running. Resolves once Redis reflects the change.
    * @throws QueueError "not_leader", "not_found", "already_ended", "redis_unavailable"
    */
   cancel(request: CancelTaskRequest): Promise<Task> {
@@ -110,7 +110,7 @@ export class LeaderOperations
   }
 
   /**
-   * Runs a dead or cancelled task again; answers once Redis shows it.
+   * Retries a dead or cancelled task. Resolves once Redis reflects the change.
    * @throws QueueError "not_leader", "not_found", "not_retryable", "redis_unavailable"
    */
   retry(request: RetryTaskRequest): Promise<Task> {
@@ -125,10 +125,7 @@ export class LeaderOperations
     return this.#changes.delete(request);
   }
 
-  /**
-   * @throws QueueError "not_leader", "not_found", "redis_unavailable" where only Redis knows the
-   *   task
-   */
+  /** @throws QueueError "not_leader", "not_found", or "redis_unavailable" if only Redis knows the task */
   why(request: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse> {
     return this.#options.taskWhy.answer(request, signal);
   }
@@ -146,7 +143,7 @@ export class LeaderOperations
   }
 
   /**
-   * Every member of the mesh as a worker, by id, then the external ones, and log time.
+   * Lists the members by ID, then the external workers, along with log time.
    * @throws QueueError "not_leader"
    */
   workers(): Promise<ListWorkersResponse> {
@@ -157,9 +154,9 @@ export class LeaderOperations
   }
 
   /**
-   * Hands the leadership over; resolves once another node leads. The call is noted in the log first, so that a late copy moves leadership no more. One that comes again
-   * is told who leads.
-   * @throws QueueError "not_leader", "no_leader", and what transfer-refusal.ts makes of a refusal
+   * Transfers leadership, and resolves once another node leads. The call is logged first, so that a late
+   * duplicate cannot move leadership again. A repeated call returns the current leader.
+   * @throws QueueError "not_leader", "no_leader", or an error from `transferRejection`
    */
   async transfer(request: TransferLeadershipRequest): Promise<TransferLeadershipResponse> {
     const { to, operation } = request;
@@ -198,7 +195,7 @@ export class LeaderOperations
   }
 
   /**
-   * Decides that a node is to leave; resolves once that is committed, which is before it has left.
+   * Drains a worker. Resolves once the drain is committed, which is before it has finished.
    * @throws QueueError "not_leader", "not_found", "last_worker"
    */
   async drain({ id, operation }: DrainWorkerRequest): Promise<Worker> {
@@ -232,7 +229,7 @@ export class LeaderOperations
   }
 
   /**
-   * Holds Redis, the assignment table and the log against one another.
+   * Checks that Redis, the assignment table and the log are consistent.
    * @throws QueueError "not_leader", "overloaded", "redis_unavailable"
    */
   async verify(signal: AbortSignal): Promise<VerifyResponse> {
@@ -241,7 +238,7 @@ export class LeaderOperations
   }
 
   /**
-   * Lets a node in, or says why not.
+   * Admits a node, or returns the reason why not.
    * @throws QueueError "not_leader"
    */
   async join({ nodeId: id, ...asked }: JoinMeshRequest): Promise<JoinMeshResponse> {
@@ -260,11 +257,11 @@ function logTimeMessage(state: LogTimeState | undefined): LogTime | undefined {
   return { nowMs, aheadMs, refusedJumps, reasons: logTimeReasons(state) };
 }
 
-// Why leadership was not handed over, in words for whoever asked for it.
+// Converts a rejected leadership transfer into an error for the caller.
 
 /**
- * @param reason that of the Raft core
- * @param to who was to lead; empty: any other voter
+ * @param reason from the Raft core
+ * @param to the target, or empty for any other voter
  */
 function transferRejection(reason: string, to: string): QueueError {
   switch (reason) {

@@ -1,5 +1,5 @@
-// What clients ask of named queues, where this node leads: what is set for them comes from the log,
-// how many tasks they have from Redis and the table of assignments.
+// The leader's handlers for named queues. Settings come from the log, and task counts from Redis and the
+// assignment table.
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import type { Handlers } from "../api/handlers.js";
 import type { QueueControls as Controls } from "../../gen/mesh/v1/queue.js";
@@ -54,7 +54,7 @@ class LeaderQueues {
   }
 
   /**
-   * Queues that Redis has seen or for which something is set, by name.
+   * Lists, by name, the queues that Redis has seen or that have settings.
    * @throws QueueError "not_leader", "invalid_field", "redis_unavailable"
    */
   async list(request: ListQueuesRequest): Promise<ListQueuesResponse> {
@@ -74,7 +74,7 @@ class LeaderQueues {
   }
 
   /**
-   * A queue for which nothing is set has the defaults.
+   * A queue without settings has the defaults.
    * @throws QueueError "not_leader", "invalid_field"
    */
   async get(name: string): Promise<Queue> {
@@ -103,7 +103,7 @@ class LeaderQueues {
     return queue ?? { controls, counts: undefined };
   }
 
-  /** Without counts while Redis is away. */
+  /** Omits the counts while Redis is unavailable. */
   async #shown(all: readonly Controls[]): Promise<Queue[]> {
     const { reader, machine } = this.#options;
     const running = new Map<string, number>();

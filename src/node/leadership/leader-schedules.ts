@@ -1,4 +1,4 @@
-// What clients ask of schedules, where this node leads.
+// The leader's handlers for schedules.
 import type { Handlers } from "../api/handlers.js";
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import { openedSchedule, openedTask } from "../../security/encryption/opened.js";

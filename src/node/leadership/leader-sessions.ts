@@ -1,5 +1,5 @@
-// The leader's end of the workers' streams: sessions come and go, the leader of this term hears of
-// them, and every keepalive is answered with a lease.
+// The leader's side of the worker streams. It passes sessions to the current term's leader, and responds to
+// each keepalive with a lease.
 import { requireSuccessor } from "../api/workers/worker-succession.js";
 import type { WorkerSession, WorkerSessions } from "../api/workers/worker-attach-service.js";
 import type {
@@ -17,11 +17,11 @@ export interface LeaderSessionsOptions {
   readonly term: () => number;
   /** Last entry of this node's log. */
   readonly lastIndex: () => number;
-  /** Resolves once a quorum has said that this node still leads; rejects where it may not. */
+  /** Resolves once a quorum confirms that this node still leads, and rejects otherwise. */
   readonly confirmLeadership: () => Promise<unknown>;
-  /** A worker was attached to the leader, or says something new. Default: nobody wants to know. */
+  /** Called when a worker attaches or updates its hello. */
   readonly onHello?: () => void;
-  /** Calls `doubt()` at once where the event loop has just stood still. Default: nobody watches. */
+  /** Calls `doubt()` immediately if the event loop has just stalled. */
   readonly lookForStall?: () => void;
 }
 
@@ -34,22 +34,22 @@ interface Granted {
 
 export class LeaderSessions implements WorkerSessions {
   readonly #options: LeaderSessionsOptions;
-  /** The newest session of each worker; bounded by the nodes and by what they relay. */
+  /** The newest session of each worker. Bounded by the nodes and the workers that they relay. */
   readonly #sessions = new Map<string, WorkerSession>();
-  /** The latest of each session in this term. */
+  /** The latest grant of each session in this term. */
   #granted = new WeakMap<WorkerSession, Granted>();
   #leader: QueueLeader | undefined;
-  /** What asked for a lease since the leadership is doubted; undefined: it is not. */
+  /** Keepalives that are held back while leadership is in doubt. Undefined if it is not. */
   #unanswered: Map<WorkerSession, WorkerKeepalive> | undefined;
   #doubts = 0;
-  /** The doubt about which a quorum is being asked. */
+  /** The doubt for which a quorum check is in flight. */
   #confirming: number | undefined;
 
   constructor(options: LeaderSessionsOptions) {
     this.#options = options;
   }
 
-  /** A term of this node as leader begins, or ends with undefined. */
+  /** Call with the leader when a term as leader begins, and with undefined when it ends. */
   serve(leader: QueueLeader | undefined): void {
     this.#leader = leader;
     this.#unanswered = undefined;
@@ -63,11 +63,10 @@ export class LeaderSessions implements WorkerSessions {
   }
 
   /**
-   * A worker opened a stream; the one that it had before is closed. Kept also while this node does
+   * Registers a worker's new stream and closes its previous one. The session is kept even while this node does
    * not lead.
-   * @throws QueueError "superseded" for an earlier stream of an external worker: the node that holds
-   *   it has yet to notice that the worker has gone to another one; "forbidden" for who may not
-   *   take its place
+   * @throws QueueError "superseded" for an outdated stream of an external worker, whose relay has not noticed
+   *   that it moved; "forbidden" if the caller may not take over the session
    */
   attached(session: WorkerSession): void {
     const before = this.#sessions.get(session.nodeId);
@@ -82,17 +81,14 @@ export class LeaderSessions implements WorkerSessions {
     this.#options.onHello?.();
   }
 
-  /** The worker says anew what it can run, on a stream that stands. */
+  /** Handles an updated hello on an established stream. */
   hello(session: WorkerSession, hello: WorkerHello): void {
     if (!this.#isCurrent(session)) return;
     this.#leader?.attach(hello);
     this.#options.onHello?.();
   }
 
-  /**
-   * A worker asks for a lease. After a stall it is granted only once a quorum has confirmed that
-   * this node still leads.
-   */
+  /** Grants a lease. After a stall, the grant waits until a quorum confirms that this node still leads. */
   keepalive(session: WorkerSession, keepalive: WorkerKeepalive): void {
     this.#options.lookForStall?.();
     const leader = this.#leader;
@@ -127,8 +123,8 @@ export class LeaderSessions implements WorkerSessions {
   }
 
   /**
-   * This process stood still, and check-quorum with it: another node may lead by now. Until a quorum
-   * says otherwise no lease is granted, and no node is taken for lost.
+   * Call when this process has stalled. Check-quorum stalled with it, so another node may be the leader. Until
+   * a quorum confirms leadership, no lease is granted and no node is considered lost.
    */
   doubt(): void {
     if (this.#leader === undefined) return;
@@ -143,15 +139,14 @@ export class LeaderSessions implements WorkerSessions {
   }
 
   /**
-   * Whether this node stood still so long that another one may lead by now, and no quorum has said
-   * otherwise yet.
+   * Whether another node may have been elected during a stall, and no quorum has confirmed leadership since.
    */
   get isDoubted(): boolean {
     this.#options.lookForStall?.();
     return this.#unanswered !== undefined;
   }
 
-  /** Where no quorum answers, the next keepalive asks again. */
+  /** If no quorum responds, the next keepalive tries again. */
   async #confirm(leader: QueueLeader): Promise<void> {
     const doubts = this.#doubts;
     if (this.#confirming === doubts) return;
@@ -168,24 +163,22 @@ export class LeaderSessions implements WorkerSessions {
     for (const [session, keepalive] of unanswered) this.keepalive(session, keepalive);
   }
 
-  /**
-   * Attempts have ended on the worker: each report is proposed, unless the log has its end already.
-   */
+  /** Proposes the outcome of each reported attempt, unless the log already has it. */
   reports(session: WorkerSession, reports: readonly TaskReport[]): void {
     this.#leader?.attempts.report(session.nodeId, reports);
   }
 
-  /** How far running attempts have come; shown, never written to the log. */
+  /** Progress is stored for readers, but never written to the Raft log. */
   progress(session: WorkerSession, progress: readonly TaskProgress[]): void {
     this.#leader?.attempts.progress(session.nodeId, progress);
   }
 
-  /** What handlers wrote; kept in Redis, never written to the log. */
+  /** Handler log lines are stored in Redis, but never written to the Raft log. */
   lines(session: WorkerSession, logs: readonly TaskLog[]): void {
     this.#leader?.attempts.lines(session.nodeId, logs);
   }
 
-  /** The stream of a worker ended. Its lease runs on: what it runs is not given away yet. */
+  /** The worker's stream ended. Its lease is still valid, so its tasks are not reassigned yet. */
   detached(session: WorkerSession): void {
     if (!this.#isCurrent(session)) return;
     this.#sessions.delete(session.nodeId);

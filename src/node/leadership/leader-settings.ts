@@ -1,4 +1,4 @@
-// What the configuration means for a leader.
+// Derives the queue leader's settings from the configuration.
 import { wireLimits } from "../../contract/resources/queue.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import type { Config } from "../../platform/config/schema.js";
@@ -6,7 +6,6 @@ import type { BalancerSettings } from "../../queue/balancing/policies.js";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { LeaderSettings } from "../../queue/leader/leader.js";
 
-/** What the configuration says to a leader of the queue. */
 export function leaderSettings(config: Config): LeaderSettings {
   const { raft, retries, worker, limits, tasks, retention, queue, queues, balancer } = config;
   const { type, delayMs, maxMs, jitter } = retries.backoff;
@@ -14,7 +13,7 @@ export function leaderSettings(config: Config): LeaderSettings {
     leaseMs: shortLeaseMs(worker),
     longLeaseMs: longLeaseMs(worker),
     prefetch: worker.prefetch,
-    // A leader that is cut off notices within two election timeouts, and grants no lease after.
+    // A partitioned leader notices within two election timeouts, and grants no leases after that.
     handoverMs: 2 * raft.electionTicks * raft.tickMs,
     losses: {
       maxLosses: retries.maxLosses,
@@ -51,7 +50,7 @@ function balancerSettings({ policy, weights, affinity }: Config["balancer"]): Ba
   return { policy, weights: weightByName, affinity: labelsByType };
 }
 
-/** NAME=VALUE; a type of task may hold an equals sign, a value never does. */
+/** Splits NAME=VALUE at the last equals sign, which a task type may contain but a value may not. */
 function parted(text: string): [name: string, value: string] {
   const at = text.lastIndexOf("=");
   return [text.slice(0, at), text.slice(at + 1)];

@@ -1,5 +1,5 @@
-// Opens the leader of the queue when this node is elected and has applied the first entry of its term, and
-// closes it when the term is over. One place knows who leads, for forwarding and for the worker.
+// Opens the queue leader once this node is elected and has applied the first entry of its term, and closes it
+// when the term ends. Forwarding and the worker look up the current leader here.
 import type { Leadership, LeadershipView } from "../api/handlers.js";
 import { QueueError } from "../../contract/errors.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
@@ -8,7 +8,7 @@ import type { Logger } from "../../platform/telemetry/logger.js";
 import type { LeaderSessions } from "./leader-sessions.js";
 import type { AppliedEntry } from "../../queue/state/queue-machine.js";
 
-/** Wait before a log that took no entry, as during a transfer of leadership, is asked again. */
+/** Retry delay after Raft rejects the barrier, for example during a leadership transfer. */
 const BARRIER_RETRY_MS = 50;
 
 export interface LeadershipOptions {
@@ -34,7 +34,7 @@ export class LeadershipTracker implements LeadershipView {
     options.raft.onSoftState((state) => this.#softStateChanged(state));
   }
 
-  /** The open leader of this node; undefined where it does not lead, or has only just been elected. */
+  /** This node's queue leader. Undefined if it does not lead, or has only just been elected. */
   get leader(): QueueLeader | undefined {
     return this.#leader;
   }
@@ -47,10 +47,7 @@ export class LeadershipTracker implements LeadershipView {
     return this.#leader;
   }
 
-  /**
-   * Who leads, as far as this node knows; "unknown" also between an election and the first applied
-   * entry.
-   */
+  /** The leader as this node knows it. Also "unknown" between an election and the first applied entry. */
   leadership(): Leadership {
     if (this.#leader !== undefined) return { kind: "self" };
     const { role, leader } = this.#options.raft.softState;
@@ -60,25 +57,22 @@ export class LeadershipTracker implements LeadershipView {
   }
 
   /**
-   * Calls `listener` after each change of what `leadership` answers.
-   * @returns the function that ends it
+   * Calls `listener` after each change of `leadership()`.
+   * @returns a function that unsubscribes
    */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
-  /**
-   * An entry was applied to this node's tables: passed on to the open leader, or the first of a
-   * term opens one.
-   */
+  /** Passes an applied entry to the open leader, or opens one at the first entry of the term. */
   entryApplied({ index, term, changes }: AppliedEntry): void {
     if (this.#leader !== undefined) {
       this.#leader.committed(changes);
       return;
     }
     const { role, term: current } = this.#options.raft.softState;
-    // The first entry of the own term: everything before it is applied, so the table is whole.
+    // At the first entry of this term, all earlier entries are applied, so the tables are complete.
     if (role === "leader" && term === current) this.#open(index);
   }
 
@@ -103,7 +97,7 @@ export class LeadershipTracker implements LeadershipView {
       this.#leader === undefined &&
       this.#options.raft.softState.role === "leader" &&
       this.#options.raft.softState.term === term;
-    // The last leader's write to Redis must have ended: writes of one process never overlap.
+    // Wait for the previous leader's write to Redis, because the writes of one process must not overlap.
     void this.#closing.then(() => {
       if (!isCurrent()) return;
       const leader = this.#options.open(startIndex, (reason) => {
@@ -117,7 +111,7 @@ export class LeadershipTracker implements LeadershipView {
     });
   }
 
-  /** The leader no longer knows what is in the log: a new one is opened with the next entry. */
+  /** The leader's view of the log is no longer reliable. A new one is opened at the next entry. */
   #lost(reason: string): void {
     this.#options.logger.warn({ reason }, "restarting the leader's scheduler");
     this.#close();
@@ -125,7 +119,7 @@ export class LeadershipTracker implements LeadershipView {
     this.#proposeBarrier();
   }
 
-  /** An empty command, whose commit says that everything before it is applied. */
+  /** Proposes an empty command. Once it is applied, so is everything before it. */
   #proposeBarrier(): void {
     const { raft } = this.#options;
     if (this.#stopped || this.#leader !== undefined || raft.softState.role !== "leader") return;

@@ -1,6 +1,6 @@
-// Holds Redis against the log: a task that the newest snapshot has as unfinished, or that an entry behind it
-// submitted, is in Redis unless an entry ended it. Tasks that sets and states agree on having lost show
-// nowhere else.
+// Checks Redis against the log. A task that is unfinished in the newest snapshot, or submitted after it, must
+// be in Redis unless an entry finished it. Only this check finds a task that is missing from both the sets and
+// the states.
 import { setImmediate as turn } from "node:timers/promises";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { CommittedLog } from "../../queue/leader/redis-sync.js";
@@ -16,29 +16,29 @@ import {
 } from "../../queue/state/definition-rules.js";
 import { logIndex, SnapshotReplaced } from "../../raft/index.js";
 
-/** Tasks that are looked for at a time. */
+/** Tasks per lookup. */
 const TASKS_AT_A_TIME = 200;
 const ENTRIES_AT_A_TIME = 64;
-/** Tasks that are not there and may have ended: for so many at a time the log is read once more. */
+/** Missing tasks may have finished. The log is reread for each batch of this size. */
 const MAX_MISSING = 20_000;
-/** The log before a snapshot goes when the next one is taken: it is begun anew then. */
+/** The audit restarts if a new snapshot compacts the log under it. */
 const MAX_TRIES = 3;
 
 export interface LogAuditParts {
   readonly log: CommittedLog;
-  /** Content of this node's newest snapshot; undefined where there is none. */
+  /** The contents of this node's newest snapshot, if any. */
   readonly snapshot: (
     signal: AbortSignal,
   ) => { readonly index: number; readonly content: AsyncIterable<DumpPiece> } | undefined;
   readonly reader: Pick<TaskReader, "existing" | "idempotent" | "reflecting">;
-  /** Of the newest entry that is applied, by which idempotency keys are forgotten; milliseconds since the epoch. */
+  /** Log time of the newest applied entry, in milliseconds since the epoch. Idempotency keys expire by it. */
   readonly logTimeMs: () => number;
 }
 
-/** A task that is to be in Redis unless it has ended. */
+/** A task that must be in Redis unless it has finished. */
 interface Expected {
   readonly id: string;
-  /** Idempotency key with which it was submitted; another task may stand for it. */
+  /** The idempotency key that it was submitted with, which another task may hold. */
   readonly key: string;
   readonly atMs: number;
 }
@@ -51,8 +51,8 @@ export class LogAudit {
   }
 
   /**
-   * @param shows an entry that Redis reflects, up to which the log is held against it
-   * @throws RedisUnavailable; SnapshotReplaced where snapshots are taken faster than they are read
+   * @param shows the index up to which the log is checked; Redis must reflect it
+   * @throws RedisUnavailable; SnapshotReplaced if snapshots are taken faster than they can be read
    */
   async run(
     shows: number,
@@ -98,7 +98,7 @@ export class LogAudit {
       if (piece.kind !== "tasks") continue;
       for (const { id, state } of piece.tasks) {
         const { status, options } = decodeRunState(Buffer.from(state));
-        // What waits for others may have been cancelled with them, of which the log does not name it.
+        // A task with dependencies may have been cancelled with them, without an entry that names it.
         if (isUnfinished(status) && options.waitsFor.length === 0) yield { id, key: "", atMs: 0 };
       }
     }
@@ -106,7 +106,7 @@ export class LogAudit {
       for (const { kind } of batch?.commands ?? []) {
         if (kind?.$case !== "submit") continue;
         for (const task of kind.value.tasks) {
-          // Another task may have had the unique key at that time, which nothing tells any more.
+          // Another task may have held the unique key at the time, and no record of that remains.
           if (mayMatchExisting(task)) continue;
           // Redis cancels these without an entry that names them.
           if (task.after.length > 0 || task.placement?.late === true) continue;
@@ -127,12 +127,12 @@ export class LogAudit {
     return absent.filter(({ id, key, atMs }) => {
       if (key === "") return true;
       const holder = holders.get(key);
-      // Past the window of its key nobody can tell whether another one stood for it.
+      // Once the key's window has expired, it is unknown whether another task held it.
       return holder === undefined ? logTimeMs() < atMs + IDEMPOTENCY_WINDOW_MS : holder === id;
     });
   }
 
-  /** Those of them that no entry has ended: what has ended may have been removed since. */
+  /** The missing tasks that no entry has finished. A finished task may have been removed since. */
   async #unended(
     missing: readonly Expected[],
     from: number,

@@ -1,10 +1,11 @@
-// Finds out that the log went back, by Redis: it reflects decided entries alone, all of which a leader has.
-// One that lacks some was elected on older copies of data folders, and would write over what was
-// acknowledged since. It has to end at once: its log would soon be as long, with other entries.
+// Detects a rolled-back log by comparing it with Redis. Redis reflects only committed entries, and a leader has
+// all of those. A leader that lacks some was elected from old copies of the data directories, and would
+// overwrite acknowledged work. It must exit immediately, before its log reaches the same length with different
+// entries.
 import type { Applier } from "../../queue/leader/redis-sync.js";
 import type { RedisPosition } from "../../queue/redis/apply/applied-value.js";
 
-/** Thrown where Redis reflects an entry that the log of its leader does not have. */
+/** Thrown if Redis reflects an entry that the leader's log does not have. */
 export class LogRolledBack extends Error {
   override readonly name = "LogRolledBack";
 
@@ -19,15 +20,16 @@ export class LogRolledBack extends Error {
 
 export interface LeaderLog {
   readonly lastIndex: () => number;
-  /** Undefined for an entry that the log does not have, or no more. */
+  /** Undefined if the entry does not exist or is compacted. */
   readonly termAt: (index: number) => number | undefined;
-  /** Rejects where this node does not lead. */
+  /** Rejects if this node does not lead. */
   readonly confirmLeadership: () => Promise<unknown>;
 }
 
 /**
- * The applier of a new leader, which tells where Redis stands once the log is known to have come as far.
- * @param onFound nothing may be answered from then on
+ * Wraps a new leader's applier so that it reports Redis's applied index only after checking that the log has
+ * that entry.
+ * @param onFound called on a rollback, after which the node must not respond any more
  */
 export function wary(
   applier: Applier & { appliedEntry(): Promise<RedisPosition> },
@@ -40,7 +42,7 @@ export function wary(
     const hasIt = (): boolean =>
       redis.index <= lastIndex() && (termAt(redis.index) ?? redis.term) === redis.term;
     if (!hasIt()) {
-      // One that was deposed lacks what its successor has decided.
+      // A deposed leader also lacks the entries that its successor committed.
       await confirmLeadership();
       if (!hasIt()) {
         const error = new LogRolledBack(redis, lastIndex());

@@ -1,10 +1,13 @@
-// Keeps what people have set in Redis, too, beside the tasks, while this node leads: schedules, queues,
-// drained nodes. The log does not need it: it is for the day on which all disks are lost and Redis is not.
+// While this node leads, copies the settings (schedules, queues, drained nodes) to Redis. The copy is only for
+// recovery when all disks are lost but Redis is not.
 import type { Settings } from "../../queue/redis/apply/background-writes.js";
 
-/** Between two writes, so that a schedule that fires every second does not write all of them each time. */
+/**
+ * Minimum interval between writes, so that a schedule that fires every second does not rewrite everything each
+ * time.
+ */
 const MIN_INTERVAL_MS = 1_000;
-/** And so much longer as there is more to write. */
+/** The interval grows with the size of the settings. */
 const BYTES_PER_SECOND = 64 * 1024;
 
 export interface SettingsMirrorParts {
@@ -22,7 +25,7 @@ export class SettingsMirror {
     this.#parts = parts;
   }
 
-  /** Something was set; or it is not known any more what Redis has: at a new leader, or a restored Redis. */
+  /** Call when a setting has changed, or when the copy in Redis is unknown: after an election or a restore. */
   changed(): void {
     if (this.#timer !== undefined || !this.#parts.leads()) return;
     this.#timer = setTimeout(() => this.#write(), this.#intervalMs).unref();

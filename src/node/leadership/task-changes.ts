@@ -1,5 +1,5 @@
-// Cancels, retries, edits and deletes single tasks on the leader: Redis decides as it applies the command, and
-// keeps what it decided for a call that comes again.
+// Cancels, retries, edits and deletes single tasks on the leader. Redis decides the outcome when it applies the
+// command, and stores it for repeated calls.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { RaftNode } from "../../raft/index.js";
 import type { Command, RetryCommand } from "../../gen/mesh/v1/command.js";
@@ -23,7 +23,10 @@ import type { KnownOperation } from "../../queue/state/operation-table.js";
 import { unavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 
-/** How long Redis is waited for: who asked waits little longer, and would not hear what has become of it. */
+/**
+ * Timeout for Redis to apply a change. The caller's deadline is only slightly longer, and it should still get a
+ * response.
+ */
 const APPLY_MS = 3_000;
 const RETRY_AFTER_MS = 1_000;
 /** How long a deletion waits for tasks that have just finished to release their relatives. */
@@ -35,7 +38,7 @@ export interface TaskChangesOptions {
   readonly raft: Pick<RaftNode, "status">;
   readonly leadership: LeadershipTracker;
   readonly reader: TaskReader;
-  /** Of the same connection as `reader`. */
+  /** Shares the connection of `reader`. */
   readonly operationReader: OperationReader;
   readonly appliedWatch: AppliedIndexWatch;
   /** Added to the wait for Redis while the nodes are short of CPU time. Default: none. */
@@ -51,7 +54,7 @@ export class TaskChanges {
     this.#options = options;
   }
 
-  /** @throws QueueError "not_found", "already_ended", and what an operation is refused with */
+  /** @throws QueueError "not_found", "already_ended", or an operation's rejection */
   async cancel({ id, operation, descendants }: CancelTaskRequest): Promise<Task> {
     const { operations, recall } = this.#options.leadership.requireLeader();
     const value = { taskIds: [id], root: descendants === true ? id : undefined };
@@ -64,7 +67,7 @@ export class TaskChanges {
     throw new QueueError("already_ended", `task ${id} is ${status} and cannot be cancelled`);
   }
 
-  /** @throws QueueError "not_found", "not_retryable", and what an operation is refused with */
+  /** @throws QueueError "not_found", "not_retryable", or an operation's rejection */
   async retry({ id, operation }: RetryTaskRequest, descendantsReadAt?: number): Promise<Task> {
     const { operations } = this.#options.leadership.requireLeader();
     const successor = (await this.successorsOf([id])).get(id);

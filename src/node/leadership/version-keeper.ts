@@ -1,5 +1,5 @@
-// While this node leads: lets the mesh speak a later version as soon as every member understands it, and not
-// before. Decided in the log, so that all begin at the same entry, and whoever leads next knows it.
+// While this node leads, activates a later mesh version once every member supports it. The activation is a log
+// entry, so all nodes switch at the same index and later leaders know of it.
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import { FIRST_VERSION, type MeshVersion, SPOKEN_VERSION } from "../../queue/state/mesh-version.js";
 import type { RaftStatus } from "../../raft/index.js";
@@ -21,7 +21,7 @@ export class VersionKeeper {
     this.#options = options;
   }
 
-  /** A member has said what it understands, or is one no more; or this node leads from now on. */
+  /** Call when a member reports its version or is removed, and when this node becomes the leader. */
   check(): void {
     const leader = this.#options.leader();
     const { version, logger } = this.#options;
@@ -34,12 +34,12 @@ export class VersionKeeper {
       .then((logIndex) =>
         logger.info({ version: common, logIndex }, "a newer mesh version was activated"),
       )
-      // The next leader looks again.
+      // The next leader checks again.
       .catch((error: unknown) => logger.debug({ err: error }, "the version was not activated"))
       .finally(() => (this.#isProposing = false));
   }
 
-  /** The latest that every member understands; one that is not heard of may be of any release. */
+  /** The latest version that every member supports. A disconnected member may be of any release. */
   #commonVersion({ workers }: Pick<QueueLeader, "workers">): number {
     const { voters, outgoing, learners } = this.#options.raft.status().membership;
     let common = SPOKEN_VERSION;

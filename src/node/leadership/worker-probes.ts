@@ -1,8 +1,8 @@
-// While this node leads: asks after nodes that it no longer hears of, at their own address and through
-// others, and has those that are reached give back what they run before their lease runs out.
+// While this node leads, probes silent nodes, directly and through peers. A node that is reached is told to
+// release its tasks before its lease expires.
 //
-// Nothing here takes a node for lost. Its tasks are released once it has said that it gave them up, or,
-// as ever, once its lease has surely run out.
+// A probe never declares a node lost. Its tasks are released only once it confirms that it gave them up, or
+// once its lease has certainly expired.
 import type { ProbeRequest, ProbeResponse } from "../../gen/mesh/v1/liveness_service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
@@ -13,22 +13,22 @@ import type {
 } from "../../queue/leader/worker-directory.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 
-/** Shares of the lease without a keepalive after which a node is asked after, and told to give up. */
+/** Fractions of the lease without a keepalive after which a node is probed, and told to release its tasks. */
 const SUSPECT_AFTER = 0.7;
 const REVOKE_AFTER = 0.85;
-/** Shares of the lease that an answer may take: of the node itself, and through another one. */
+/** Probe timeouts as fractions of the lease, for direct and relayed probes. */
 const DIRECT_WAIT_LIMIT = 0.15;
 const RELAYED_WAIT_LIMIT = 0.4;
-/** Shares of the lease between two looks at a node that is silent for too long. */
+/** Minimum interval between checks, as a fraction of the lease. */
 const LOOK_EVERY = 0.05;
-/** Nodes that are asked whether they reach a node which the leader does not. */
+/** Number of peers that probe a node that the leader cannot reach. */
 const RELAYS = 3;
-/** Nodes that are asked after at a time. */
+/** Maximum number of nodes probed concurrently. */
 const MAX_AT_A_TIME = 16;
-/** How often a node is asked after that has been lost for long. */
+/** Probe interval for a node that is considered lost. */
 const LOST_EVERY_MS = 1_000;
 
-/** What a leader knows and does of its workers, as far as it is needed here. */
+/** The part of the leader that probing needs. */
 export interface ProbingLeader {
   readonly workers: Pick<WorkerDirectory, "all" | "get" | "noteReachability" | "isLost">;
   readonly attempts: {
@@ -39,13 +39,13 @@ export interface ProbingLeader {
 export interface WorkerProbesOptions {
   readonly nodeId: string;
   readonly meshId: string;
-  /** The short lease, of which the times above are shares. */
+  /** The short lease, to which the fractions above refer. */
   readonly leaseMs: number;
-  /** A node is not told to give up before this lease has nearly expired. Default: the short one. */
+  /** A node is not told to release its tasks until this lease has nearly expired. Default: the short one. */
   readonly longLeaseMs?: number;
   /** Further silence to tolerate while the nodes are short of CPU time. Default: none. */
   readonly slackMs?: () => number;
-  /** Undefined while this node does not lead, or may not. */
+  /** Undefined while this node does not lead, or its leadership is in doubt. */
   readonly leader: () => ProbingLeader | undefined;
   readonly term: () => number;
   /** Last entry of this node's log, committed or not. */
@@ -56,7 +56,7 @@ export interface WorkerProbesOptions {
     request: ProbeRequest,
     timeoutMs: number,
   ) => Promise<ProbeResponse>;
-  /** Monotonic, milliseconds: the leader's own. */
+  /** The leader's monotonic clock. */
   readonly monotonicMs: () => number;
   /** In [0, 1). */
   readonly random: () => number;
@@ -66,7 +66,7 @@ export interface WorkerProbesOptions {
 export class WorkerProbes {
   readonly #options: WorkerProbesOptions;
   #timer: NodeJS.Timeout | undefined;
-  /** Nodes that are being asked after. */
+  /** Nodes with a probe in flight. */
   readonly #busy = new Set<string>();
   readonly #notBeforeMs = new Map<string, number>();
 
@@ -75,12 +75,12 @@ export class WorkerProbes {
     this.#lookLater();
   }
 
-  /** Asks after nobody any more; answers that are on their way still count. */
+  /** Stops probing. Responses in flight are still handled. */
   stop(): void {
     clearTimeout(this.#timer);
   }
 
-  /** Asks after whoever has been silent for too long. */
+  /** Probes every node that has been silent for too long. */
   look(): void {
     const leader = this.#options.leader();
     if (leader === undefined) {
@@ -108,9 +108,9 @@ export class WorkerProbes {
     }, this.#quietShare() * this.#options.leaseMs);
   }
 
-  /** Nobody will have been silent for too long before this share of the lease has passed. */
+  /** The fraction of the lease before any node can become due for a probe. */
   #quietShare(): number {
-    // A node that begins to lead meanwhile hears of the others from then on.
+    // If this node becomes the leader meanwhile, silence is counted from that moment.
     let share = SUSPECT_AFTER / 2;
     for (const worker of this.#options.leader()?.workers.all() ?? []) {
       if (this.#isProbed(worker))
@@ -119,7 +119,7 @@ export class WorkerProbes {
     return Math.max(LOOK_EVERY, share);
   }
 
-  /** An external worker listens nowhere: its lease runs out, or it attaches by another node. */
+  /** An external worker has no port to probe. Its lease expires, or it attaches through another node. */
   #isProbed({ id }: AttachedWorker): boolean {
     return id !== this.#options.nodeId && !isExternalWorker(id);
   }
@@ -160,12 +160,12 @@ export class WorkerProbes {
       probe(hello.address, relayed, RELAYED_WAIT_LIMIT * leaseMs),
     );
     const reached = await firstReached(answers);
-    // What it has given up stays given up, should it be heard of again meanwhile.
+    // Tasks that it has released stay released, even if it has sent a keepalive meanwhile.
     if (reached !== undefined) this.#conclude(leader, worker, relayed, reached, "through-peers");
     else if (worker.lastGrantMs === lastGrantMs) leader.workers.noteReachability(worker.id, "none");
   }
 
-  /** While it may still be renewed by the node itself its lease is left alone. */
+  /** The lease is not revoked while the node may still renew it. */
   #request(worker: AttachedWorker, direct: boolean): ProbeRequest {
     const { meshId, term, lastIndex, leaseMs, longLeaseMs = leaseMs } = this.#options;
     const beforeLastShortLease = longLeaseMs / leaseMs - 1;
@@ -194,7 +194,7 @@ export class WorkerProbes {
     reachability: Reachability,
   ): void {
     leader.workers.noteReachability(worker.id, reachability);
-    // Another process answers under its name: what the one before it does is not known by that.
+    // If another process responds under its name, that says nothing about the previous process.
     if (!revoked || revocation === undefined || startedAtMs !== worker.hello.startedAtMs) return;
     const tasks = leader.attempts.revoked(worker.id, revocation.index, reports);
     if (tasks === 0) return;
@@ -203,7 +203,7 @@ export class WorkerProbes {
   }
 }
 
-/** The first answer that comes from the node itself; undefined where nobody reaches it. */
+/** The first response that reached the node, or undefined if no peer reaches it. */
 function firstReached(
   answers: readonly Promise<ProbeResponse>[],
 ): Promise<ProbeResponse | undefined> {

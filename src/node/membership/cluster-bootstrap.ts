@@ -1,5 +1,5 @@
-// How a node comes to belong to a mesh: by the Raft state on its disk, by founding a mesh with
-// others, or by joining one that is there.
+// Makes a node part of a mesh: from the Raft state on its disk, by bootstrapping a mesh with others, or by
+// joining an existing one.
 import { setTimeout as sleep } from "node:timers/promises";
 import { ulid } from "ulid";
 import type { JoinMeshRequest, JoinMeshResponse } from "../../gen/mesh/v1/membership_service.js";
@@ -38,7 +38,7 @@ export interface BootstrapOptions {
 
 const RETRY_MS = 250;
 
-/** Returns the id of the mesh; the storage then has an identity. */
+/** Returns the mesh ID. The storage has an identity afterwards. */
 export async function belongToMesh(options: BootstrapOptions): Promise<string> {
   const { storage, registry, writer, id, mesh, expect, voters, signal } = options;
   if (storage.identity !== undefined) {
@@ -58,7 +58,7 @@ export async function belongToMesh(options: BootstrapOptions): Promise<string> {
         "this node was a member but its data directory is empty: joining as a new member",
       );
     }
-    // First, so that it has no say before the mesh has let go of what it may have been.
+    // Join first, so that it cannot vote before the mesh has removed any previous member with its name.
     incarnation = await joinMesh({ ...options, meshId, registry: registry.watch });
     if (incarnation === undefined) return belongToMesh(options);
   }
@@ -69,15 +69,15 @@ export async function belongToMesh(options: BootstrapOptions): Promise<string> {
   return meshId;
 }
 
-/** It founds its mesh and has neither voted nor acknowledged anything yet. */
+/** Whether it is an initial member that has not voted or acknowledged anything yet. */
 function isFresh(storage: RaftStorage): boolean {
   const { membership, hardState } = storage;
   return membership.voters.length > 0 && hardState.term === 0 && storage.lastIndex() === 0;
 }
 
 /**
- * Before a founder votes the registry must know of it. Else, with an empty data folder one day, it
- * would be told again that it founds the mesh, and vote as the member that it was.
+ * An initial member must register before it votes. Otherwise, if it later lost its data directory, it would
+ * bootstrap again and vote as its former self.
  */
 async function becomeKnown(options: BootstrapOptions, meshId: string): Promise<void> {
   const { storage, writer, logger, signal } = options;
@@ -89,7 +89,7 @@ async function becomeKnown(options: BootstrapOptions, meshId: string): Promise<v
   } while (!(await writer.adopt({ meshId, members })));
 }
 
-/** Founders past so many are learners from the start. */
+/** Initial members beyond the number of voters start as learners. */
 function bootstrapMembership(members: readonly MemberAddress[], voters: number): Membership {
   const sorted = members
     .map(({ id, address }) => ({ id: nodeId(id), address }))
@@ -101,8 +101,8 @@ function bootstrapMembership(members: readonly MemberAddress[], voters: number):
   };
 }
 
-// How a node without a log becomes a member: it asks the nodes that it can find, one after the other,
-// until the leader has admitted it. Before that it takes no part in Raft.
+// Joins a node without a log to the mesh. It asks the nodes that it can find in turn until the leader admits
+// it, and takes no part in Raft before that.
 
 const CALL_MS = 5_000;
 const LOG_EVERY_MS = 5_000;
@@ -119,8 +119,8 @@ export interface JoinMeshOptions {
 }
 
 /**
- * Resolves with the incarnation of its log once this node is a learner, with undefined where another mesh has
- * taken the place of this one meanwhile. Rejects with the signal's reason when it is aborted.
+ * Resolves with the incarnation once this node is a learner, or with undefined if another mesh has replaced
+ * this one. Rejects with the signal's reason when it is aborted.
  */
 async function joinMesh(options: JoinMeshOptions): Promise<number | undefined> {
   const { id, address, meshId, registry, logger, signal } = options;
@@ -143,7 +143,7 @@ async function joinMesh(options: JoinMeshOptions): Promise<number | undefined> {
   return undefined;
 }
 
-/** Why no member is there to be asked: it may be that none will ever come. */
+/** Explains why no member can be found, which may be permanent. */
 function whyNobody({ meshId, registry }: JoinMeshOptions): string {
   const members = registry.formation?.members ?? [];
   const isBackEmpty = ({ id }: { readonly id: string }): boolean => {

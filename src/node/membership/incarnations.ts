@@ -1,6 +1,6 @@
-// Which log stands for each member's name. A node that lost its log, or was given up, may come back under its
-// name with another one; what the one before it still says, from a socket, a frozen machine or a disk that
-// is started again, counts for nothing then.
+// Tracks which incarnation of a log holds each member's name. A node that lost its log or was removed may
+// rejoin under its name with a new log. Messages from the old incarnation, such as from a socket buffer, a
+// frozen machine or a restarted disk, are then ignored.
 import type { CallingNode } from "../../rpc/transport/caller-identity.js";
 import type { Membership, Message } from "../../raft/index.js";
 
@@ -23,26 +23,26 @@ const IS_OF_LEADERS: Readonly<Record<Message["kind"], boolean>> = {
 export class Incarnations {
   #byId: ReadonlyMap<string, number> = new Map();
 
-  /** Takes note of the configuration in force. */
+  /** Updates the incarnations from the current configuration. */
   follow({ voters, outgoing, learners }: Membership): void {
     const members = [...outgoing, ...voters, ...learners];
     this.#byId = new Map(members.map(({ id, incarnation = 0 }) => [id, incarnation]));
   }
 
-  /** Of the log that stands for a member now. */
+  /** The member's current incarnation. */
   of(id: string): number {
     return this.#byId.get(id) ?? 0;
   }
 
-  /** Whether another log stands for the name of this one by now. */
+  /** Whether a later incarnation holds this node's name. */
   isReplaced({ nodeId, incarnation }: CallingNode): boolean {
     return incarnation < this.of(nodeId);
   }
 
   /**
-   * What counts of Raft messages from a node. One that was replaced neither votes nor acknowledges nor gets
-   * a vote: it has not what its name acknowledged since. Where it leads all the same, it is this node that
-   * is behind, and has yet to learn from it who is who.
+   * Filters the Raft messages from a node. A replaced incarnation may not vote, acknowledge or request votes,
+   * because it lacks what its name has acknowledged since. Leader messages still pass: if it leads, this node
+   * is the one whose membership is out of date.
    */
   counting(sender: CallingNode | undefined, messages: readonly Message[]): readonly Message[] {
     if (sender === undefined || !this.isReplaced(sender)) return messages;

@@ -1,18 +1,18 @@
-// The processes without a log that ask the leader to join, and what each is answered: admitted, or
-// after a while what it waits for. Two processes under one name are never both admitted.
+// Holds pending join requests. Each is admitted, or times out with what it is waiting for. Two processes with
+// the same name are never both admitted.
 import { QueueError } from "../../contract/errors.js";
 
-/** How long a request waits for its admission before it is answered with what is missing. */
+/** How long a request waits for admission before the obstacle is returned. */
 const WAIT_LIMIT_MS = 2_000;
-/** For so long no other process is admitted under the same name: the first is just starting. */
+/** While an admitted process starts, no other is admitted under its name for this long. */
 const ADMITTED_HOLDS_MS = 10_000;
-/** Requests that wait; more are refused. */
+/** Further pending requests are rejected. */
 const MAX_JOINS = 256;
 
 export interface Joining {
   readonly id: string;
   readonly address: string;
-  /** Tells two processes under one name apart. */
+  /** Distinguishes two processes with the same name. */
   readonly process: string;
 }
 
@@ -25,7 +25,7 @@ export class JoinRequests {
   readonly #admitted = new Map<string, { readonly process: string; readonly atMs: number }>();
 
   /**
-   * Resolves with undefined once admitted, else with what is waited for.
+   * Resolves with undefined once admitted, or else with the obstacle.
    * @throws QueueError "overloaded"
    */
   ask(request: Joining, obstacle: () => string): Promise<string | undefined> {
@@ -36,7 +36,7 @@ export class JoinRequests {
         retryAfterMs: WAIT_LIMIT_MS,
       });
     }
-    // The same process asks again: it did not get the first answer.
+    // The same process is retrying, so it did not get the first response.
     this.#waiting.get(request.id)?.answer("superseded by a newer request from the same process");
     return new Promise((resolve) => {
       const timer = setTimeout(() => waiting.answer(obstacle()), WAIT_LIMIT_MS);
@@ -52,17 +52,15 @@ export class JoinRequests {
     });
   }
 
-  /** Whether a request of this node waits for its admission. */
   has(id: string): boolean {
     return this.#waiting.has(id);
   }
 
-  /** The nodes that wait to be admitted. */
   all(): readonly Joining[] {
     return [...this.#waiting.values()];
   }
 
-  /** Its admission is committed. */
+  /** Call once the node's admission is committed. */
   admitted(id: string): void {
     const waiting = this.#waiting.get(id);
     if (waiting === undefined) return;
@@ -70,7 +68,7 @@ export class JoinRequests {
     waiting.answer(undefined);
   }
 
-  /** Refuses everyone who waits: the node is stopping. */
+  /** Rejects all pending requests, because the node is stopping. */
   close(): void {
     for (const waiting of [...this.#waiting.values()]) waiting.answer("the node is stopping");
   }

@@ -1,12 +1,11 @@
-// How the leader sees its followers over time: since when each has been answering or silent, and how
-// quickly it catches up (§4.2.1). Time comes in as steps, so that a leader that was itself frozen
-// takes nobody for dead.
+// Tracks how long each follower has been responsive or silent, and how quickly it catches up (§4.2.1). Time is
+// passed in as increments, so that a leader that was frozen does not consider its followers dead.
 import type { RaftStatus } from "../../raft/index.js";
 
 export interface MemberWatchOptions {
-  /** Without an answer for longer than this a member counts as silent. */
+  /** A member is silent after this long without a response. */
   readonly aliveWithinMs: number;
-  /** A round that took no longer than this ends with a log that is as good as the leader's. */
+  /** A member that finishes a replication round within this time is caught up. */
   readonly roundMs: number;
 }
 
@@ -18,12 +17,12 @@ export interface MemberState {
 }
 
 interface Track {
-  /** Has answered at all. */
+  /** Whether it has ever responded. */
   answered: boolean;
-  /** Since its last answer, or since the watch began. */
+  /** Time since its last response, or since tracking began. */
   sinceResponseMs: number;
   aliveForMs: number;
-  /** Entries up to here, the leader's last when the round began, end it. */
+  /** The round ends at this index, the leader's last when the round began. */
   roundEnd: number;
   roundTookMs: number;
   caughtUp: boolean;
@@ -31,7 +30,7 @@ interface Track {
 
 const UNKNOWN: MemberState = { alive: false, aliveForMs: 0, silentForMs: 0, caughtUp: false };
 
-/** Of one term of leadership: begin anew with each. */
+/** Use a new instance for each term of leadership. */
 export class MemberWatch {
   readonly #options: MemberWatchOptions;
   readonly #tracks = new Map<string, Track>();
@@ -40,7 +39,7 @@ export class MemberWatch {
     this.#options = options;
   }
 
-  /** @param elapsedMs since the last call, as far as this process ran */
+  /** @param elapsedMs time since the last call, excluding stalls of this process */
   observe({ peers, lastIndex }: Pick<RaftStatus, "peers" | "lastIndex">, elapsedMs: number): void {
     const known = new Set<string>(peers.map(({ id }) => id));
     for (const id of this.#tracks.keys()) if (!known.has(id)) this.#tracks.delete(id);
@@ -61,7 +60,7 @@ export class MemberWatch {
     }
   }
 
-  /** What is known of a member; of one that was never seen, that it is not alive. */
+  /** A member that was never seen is reported as not alive. */
   stateOf(id: string): MemberState {
     const track = this.#tracks.get(id);
     if (track === undefined) return UNKNOWN;

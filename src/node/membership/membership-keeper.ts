@@ -1,6 +1,5 @@
-// While this node leads, keeps the membership as it should be: strangers become learners, learners
-// take the place of voters that are missing, dead or drained. What is due is decided in
-// membership-plan.ts; here it is carried out, one change at a time.
+// While this node leads, maintains the membership. New nodes become learners, and learners replace missing,
+// dead or drained voters. membership-plan.ts decides the changes, and this module makes them one at a time.
 import type { RegistryView } from "../../platform/discovery/registry-watch.js";
 import type { JoinMeshResponse } from "../../gen/mesh/v1/membership_service.js";
 import type { DrainTable } from "../../queue/state/drain-table.js";
@@ -27,13 +26,13 @@ import {
   type Stranger,
 } from "./membership-plan.js";
 
-/** Election timeouts without an answer after which a member counts as silent. */
+/** Election timeouts without a response after which a member is silent. */
 const SILENT_TIMEOUTS = 2;
-/** Election timeouts that a member must have been answering for before a change relies on it. */
+/** Election timeouts for which a member must have been responsive before a change relies on it. */
 const STEADY_TIMEOUTS = 4;
-/** Looks in one election timeout: whether a follower answered is asked anew with each. */
+/** Checks per election timeout. A follower's activity flag is reset after each timeout. */
 const LOOKS_PER_TIMEOUT = 4;
-/** A longer pause between two looks is this process's own: nobody is silent for it. */
+/** A longer gap between checks is a stall of this process, and does not count as silence. */
 const MAX_LOOKS_MISSED = 2;
 
 const ITSELF: MemberState = { alive: true, aliveForMs: Infinity, silentForMs: 0, caughtUp: true };
@@ -44,7 +43,7 @@ export interface MembershipKeeperOptions {
   readonly registry: RegistryView;
   readonly drains: DrainTable;
   readonly version: Pick<MeshVersion, "active">;
-  /** Messages can be sent to the member. */
+  /** Whether messages can be sent to the member. */
   readonly isConnected: (id: string) => boolean;
   /** Workers as the leader knows them; undefined while this node's leader is not open. */
   readonly workers: () => { get(id: string): AttachedWorker | undefined } | undefined;
@@ -72,8 +71,8 @@ export class MembershipKeeper {
   }
 
   /**
-   * Takes in a process without a log, under a name that may be that of a member: that one is removed
-   * first. Resolves when it is a learner, or after a while with what is waited for.
+   * Admits a process without a log, first removing any member with the same name. Resolves when it is a
+   * learner, or after a timeout with the obstacle.
    */
   async join(request: Joining & { readonly speaks: number }): Promise<JoinMeshResponse> {
     const { version, raft } = this.#options;
@@ -97,7 +96,7 @@ export class MembershipKeeper {
         };
   }
 
-  /** The registry, the leader or a decision to drain may have changed. */
+  /** Call when the registry, the leader or the drains may have changed. */
   check(): void {
     if (this.#busy) return;
     const sight = this.#sight();
@@ -113,7 +112,7 @@ export class MembershipKeeper {
     });
   }
 
-  /** Changes nothing any more, and refuses whoever waits to join. */
+  /** Stops making changes, and rejects pending join requests. */
   stop(): void {
     clearInterval(this.#timer);
     this.#stopWatching();
@@ -142,10 +141,10 @@ export class MembershipKeeper {
     return this.#watch.members;
   }
 
-  /** Undefined where this node cannot tell, or the last change is still under way. */
+  /** Undefined if this node is not an open leader, or the last change is still in progress. */
   #sight(): MembershipSight | undefined {
     const { raft, meshId, registry, drains } = this.#options;
-    // An open leader has applied all that was committed before its term, decisions to drain among it.
+    // An open leader has applied everything committed before its term, including drains.
     if (this.#options.workers() === undefined) return undefined;
     const status = raft.status();
     const { voters, learners, outgoing } = status.membership;
@@ -163,7 +162,8 @@ export class MembershipKeeper {
       if (record.meshId !== meshId || drains.holds(id, record.startedAtMs)) continue;
       strangers.set(id, { id, address, incarnation });
     }
-    // Who begins a new log is told from all that had the name before: each change has a higher index.
+    // The membership index increases with each change, so it distinguishes a new log from earlier ones with the
+    // same name.
     const incarnation = status.membershipIndex;
     for (const { id, address } of this.#joins.all()) {
       strangers.set(id, { id, address, incarnation });
@@ -200,7 +200,7 @@ export class MembershipKeeper {
     };
   }
 
-  /** A broken connection tells sooner than its silence that a process has ended. */
+  /** A broken connection reveals an exited process sooner than silence does. */
   #stateOf(id: string, term: number): MemberState {
     const state = this.#members(term).stateOf(id);
     return { ...state, alive: state.alive && this.#options.isConnected(id) };
@@ -214,7 +214,7 @@ export class MembershipKeeper {
       if (reason === "joined") for (const id of ids) this.#joins.admitted(id);
       return true;
     } catch (error) {
-      // Refused, or lost with the leadership: the next look tries again, here or there.
+      // Rejected, or lost with the leadership. The next check retries, on this node or the new leader.
       const isExpected =
         error instanceof ProposalRefused ||
         error instanceof ProposalLost ||

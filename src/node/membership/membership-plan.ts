@@ -1,38 +1,40 @@
-// Which change of the membership is due, if any: a pure decision on what the leader sees. One step at
-// a time, and never one that a majority of the old voters and of the new ones could not carry.
+// Chooses the next membership change, as a pure function of the leader's view. It makes one step at a time, and
+// only if a majority of both the old and the new voters is available.
 import { type Member, type MemberChange, memberOf, type NodeId, nodeId } from "../../raft/index.js";
 
 /** A member as the leader sees it. */
 export interface MemberSight {
   readonly id: string;
-  /** As the membership has it. */
+  /** The address in the membership. */
   readonly address: string;
-  /** Of the log that stands for it, as the membership has it. */
+  /** The incarnation in the membership. */
   readonly incarnation: number;
   readonly voter: boolean;
-  /** It answers; the leader itself always does. */
+  /** Whether it is responsive. Always true for the leader. */
   readonly alive: boolean;
-  /** How long it has been answering without a gap; 0 where it does not. Infinite of the leader. */
+  /** How long it has been continuously responsive, or 0. Infinite for the leader. */
   readonly aliveForMs: number;
-  /** How long it has not been answering; 0 where it does. */
+  /** How long it has been silent, or 0. */
   readonly silentForMs: number;
-  /** Its log is as good as the leader's (§4.2.1); of a learner. */
+  /** Whether a learner's log has caught up with the leader's (§4.2.1). */
   readonly caughtUp: boolean;
-  /** The process that runs, or ran last, under this name is to leave. */
+  /** Whether the current or last process with this name is drained. */
   readonly draining: boolean;
   /** Its process is in the registry. */
   readonly registered: boolean;
-  /** Where it says that it is reached, where it says so. */
+  /** The address that it announces, if any. */
   readonly saysAddress: string | undefined;
-  /** A process with an empty log asks to join under this name: what the member promised is lost. */
+  /**
+   * A process with an empty log is asking to join under this name, so the member's persistent state is lost.
+   */
   readonly lostState: boolean;
 }
 
-/** A node that belongs to the mesh and is no member; drained ones are none. */
+/** A node of the mesh that is not a member and is not drained. */
 export interface Stranger {
   readonly id: string;
   readonly address: string;
-  /** Of its log; a new one where it has none yet. */
+  /** Its log's incarnation, or a new one if it has no log yet. */
   readonly incarnation: number;
 }
 
@@ -43,15 +45,15 @@ export interface MembershipSight {
 }
 
 export interface MembershipRules {
-  /** Voters that there should be; odd. */
+  /** The target number of voters, which is odd. */
   readonly voters: number;
-  /** How long a member must have been answering before a change may rely on it. */
+  /** How long a member must have been responsive before a change may rely on it. */
   readonly steadyMs: number;
   readonly replaceVoterAfterMs: number;
   readonly removeLearnerAfterMs: number;
 }
 
-/** Why the membership changes, for the log. */
+/** Why the membership changes, for logging. */
 export type MembershipReason =
   | "address-changed"
   | "joined"
@@ -68,13 +70,13 @@ export interface MembershipStep {
   readonly changes: readonly MemberChange[];
 }
 
-/** The next step, or undefined where all is as it should be, or nothing can be done safely. */
+/** The next step, or undefined if no change is needed or none is safe. */
 export function planMembership(
   sight: MembershipSight,
   rules: MembershipRules,
 ): MembershipStep | undefined {
   const plan = new Plan(sight, rules);
-  // What lets nodes reach one another goes first, then what gives back lost tolerance of losses.
+  // First restore connectivity, then fault tolerance.
   return (
     plan.readdress() ??
     plan.replaceForgetful() ??
@@ -114,8 +116,8 @@ class Plan {
   }
 
   /**
-   * A voter that has lost its log must leave before it may come back: with an empty log it would
-   * vote for servers that lack what it once acknowledged. Its old process may still answer.
+   * A voter that has lost its log must be removed before it rejoins. With an empty log, it would vote for
+   * servers that lack entries it once acknowledged. Its old process may still be responding.
    */
   replaceForgetful(): MembershipStep | undefined {
     const forgetful = this.#sight.members.find(({ lostState, alive }) => lostState && !alive);
@@ -133,22 +135,22 @@ class Plan {
     );
   }
 
-  /** Only where a learner takes its place: a dead voter that stays costs no more than its loss. */
+  /** Only if a learner can replace it. Keeping a dead voter costs no more than its loss already has. */
   replaceDead(): MembershipStep | undefined {
     const [dead] = this.#voters
       .filter(({ silentForMs }) => silentForMs >= this.#rules.replaceVoterAfterMs)
       .sort((a, b) => b.silentForMs - a.silentForMs);
     const successor = this.#promotable()[0];
     if (dead === undefined || successor === undefined) return undefined;
-    // Of more than there should be it is the first to go, and nobody takes its place.
+    // With too many voters, the dead one is demoted first and is not replaced.
     const others = this.#voters.filter((one) => one !== dead && !one.draining);
     if (others.length >= this.#rules.voters) return undefined;
     return this.#ifSafe("voter-dead", [remove(dead), promotion(successor)]);
   }
 
   /**
-   * A voter that is drained learns on: it still runs, and its answer to people is its log. It votes
-   * until a learner that is on its way can take its place, so that no loss more is risked meanwhile.
+   * A drained voter becomes a learner, because it still runs and serves reads from its log. It keeps voting
+   * until an upcoming learner can replace it, to preserve fault tolerance.
    */
   retireDrained(): MembershipStep | undefined {
     const isEnough = this.#voters.length > this.#rules.voters;
@@ -156,7 +158,7 @@ class Plan {
       return undefined;
     }
     for (const drained of this.#voters) {
-      // The leader hands over first; the next one retires it.
+      // The leader transfers leadership first, and its successor demotes it.
       if (!drained.draining || drained.id === this.#sight.leaderId) continue;
       const retired = this.#replace("drained", drained, demotion(drained));
       if (retired !== undefined) return retired;
@@ -171,9 +173,9 @@ class Plan {
     return this.#ifSafe("voters-missing", [promotion(successor)]);
   }
 
-  /** After the configuration was changed to fewer. */
+  /** Demotes a voter after the configured number was reduced. */
   demoteSurplus(): MembershipStep | undefined {
-    // Drained ones leave anyway, and may have been outnumbered on purpose before that.
+    // Drained voters are leaving anyway, and extra voters may have been added to replace them.
     const staying = this.#voters.filter(({ draining }) => !draining);
     if (staying.length <= this.#rules.voters) return undefined;
     const [surplus] = staying
@@ -190,7 +192,7 @@ class Plan {
     return step("learner-gone", gone.map(remove));
   }
 
-  /** One voter leaves; a learner takes its place in the same step where that gives enough voters. */
+  /** Removes or demotes a member. If too few voters would remain, promotes a learner in the same step. */
   #replace(
     reason: MembershipReason,
     leaving: MemberSight,
@@ -202,7 +204,7 @@ class Plan {
     return this.#ifSafe(reason, [leave, promotion(successor)]);
   }
 
-  /** Learners that may vote, the longest reachable first. */
+  /** The learners that may be promoted, longest responsive first. */
   #promotable(): readonly MemberSight[] {
     return this.#learners
       .filter(
@@ -212,7 +214,7 @@ class Plan {
       .sort((a, b) => b.aliveForMs - a.aliveForMs || (a.id < b.id ? -1 : 1));
   }
 
-  /** Also one that a new leader has not heard of yet. */
+  /** Includes a learner that a new leader has not heard from yet. */
   #isSuccessorOnItsWay(): boolean {
     return this.#learners.some(
       ({ silentForMs, draining, lostState }) =>
@@ -221,8 +223,8 @@ class Plan {
   }
 
   /**
-   * A joint configuration is left only when a majority of both sides has it (§4.3), and there is no
-   * way back from one: a new leader looks for a while who answers, before it changes who votes.
+   * Leaving a joint configuration needs a majority of both sides (§4.3), and it cannot be rolled back. A new
+   * leader therefore observes which members respond before it changes the voters.
    */
   #ifSafe(reason: MembershipReason, changes: readonly MemberChange[]): MembershipStep | undefined {
     const steady = new Set(
@@ -240,7 +242,7 @@ class Plan {
   }
 }
 
-/** Ids of the voters once the changes are made. */
+/** The IDs of the voters after the changes. */
 export function votersAfter(
   before: readonly string[],
   changes: readonly MemberChange[],

@@ -1,10 +1,10 @@
-// What a node measures as it happens: once for each sync, entry, call or batch, never once for each task.
+// Metrics that a node records as events happen: once per sync, entry, call or batch, but never per task.
 import type { Applier } from "../../queue/leader/redis-sync.js";
 import { OTHER } from "../../queue/statistics/tally-table.js";
 import type { Proposal } from "../../raft/index.js";
 import { doubling, Metrics } from "../../platform/telemetry/metrics.js";
 
-/** Peers that are told apart; the rest are `other`. */
+/** Peers beyond this limit are labelled `other`. */
 const MAX_PEERS = 50;
 const KIB = 1024;
 
@@ -87,31 +87,31 @@ export class Instruments {
     );
   }
 
-  /** A sync of the log has ended. */
+  /** Records a log sync. */
   synced(durationMs: number, sizeBytes: number): void {
     this.#fsync.observe(durationMs / 1_000);
     this.#append.observe(sizeBytes);
   }
 
-  /** A peer has answered. */
+  /** Records a round trip to a peer. */
   answered(peer: string, roundTripMs: number): void {
     if (this.#peers.size < MAX_PEERS) this.#peers.add(peer);
     const label = this.#peers.has(peer) ? peer : OTHER;
     this.#roundTrip.observe({ peer: label }, Math.max(0, roundTripMs) / 1_000);
   }
 
-  /** A call with submissions was answered. */
+  /** Records the latency of a submit call. */
   acknowledged(durationMs: number): void {
     this.#submission.observe(durationMs / 1_000);
   }
 
-  /** @param path as gRPC has it: /package.Service/Method */
+  /** @param path the gRPC path: /package.Service/Method */
   called(path: string, code: string): void {
     const [, service = "", method = ""] = path.split("/");
     this.#calls.inc({ service, method, code });
   }
 
-  /** This node, which leads, has proposed an entry. */
+  /** Tracks a proposal of this leader until it commits or fails. */
   proposed(proposal: Proposal): void {
     if (proposal.kind === "refused") {
       this.#failed += 1;
@@ -132,7 +132,7 @@ export class Instruments {
     );
   }
 
-  /** The applier, with each batch timed that Redis took. */
+  /** Wraps the applier to time each batch that Redis applies. */
   timing(applier: Applier): Applier {
     return {
       appliedIndex: () => applier.appliedIndex(),

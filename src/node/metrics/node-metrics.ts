@@ -1,28 +1,28 @@
-// A node as a worker, a peer and a client of Redis: what it has to give, and who it reaches.
+// Metrics of a node as a worker, a peer and a Redis client.
 import type { Metrics } from "../../platform/telemetry/metrics.js";
 
 export interface NodeMetricsParts {
   readonly mesh: string;
   readonly nodeId: string;
   readonly version: string;
-  /** Tasks that the node runs at most, and runs now. */
+  /** The maximum and current number of running tasks. */
   readonly slots: { readonly all: number; readonly used: () => number };
   /** Counts for the whole mesh; undefined unless this node is the leader. */
   readonly workers: () => { readonly stuck: number; readonly silent: number } | undefined;
   readonly holdsLease: () => boolean;
-  /** Of the event loop, longer than a lease. */
+  /** Number of event loop stalls longer than a lease. */
   readonly stalls: () => number;
-  /** Links to other nodes, and whether each carries what it should. */
+  /** The state of each link to another node. */
   readonly links: () => readonly { readonly connected: boolean; readonly impaired: boolean }[];
   readonly redis: {
     readonly isConnected: () => boolean;
     readonly isWriteFailing: () => boolean;
-    /** What of the log Redis has yet to apply; undefined where this node does not lead. */
+    /** The entries that Redis has yet to apply. Undefined unless this node is the leader. */
     readonly lag: () => { readonly entries: number; readonly bytes: number } | undefined;
   };
 }
 
-/** Adds what a node tells of itself beside Raft and tasks. */
+/** Adds the node metrics that concern neither Raft nor tasks. */
 export function addNodeMetrics(metrics: Metrics, parts: NodeMetricsParts): void {
   const { mesh, nodeId: node, version, slots, links, redis } = parts;
   metrics.gauges(

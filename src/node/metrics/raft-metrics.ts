@@ -1,15 +1,15 @@
-// Consensus as one node sees it: who leads, how far its log is, and what that takes on its disk.
+// Raft metrics of one node: leadership, log indexes and disk usage.
 import type { RaftNode, RaftStatus, RaftStorage } from "../../raft/index.js";
 import type { Metrics } from "../../platform/telemetry/metrics.js";
 
 export interface RaftMetricsParts {
   readonly raft: Pick<RaftNode, "status" | "softState" | "onSoftState" | "snapshotIndex">;
   readonly storage: Pick<RaftStorage, "snapshot" | "sizeBytes" | "firstIndex" | "lastIndex">;
-  /** Free bytes of the disk that holds the log; undefined where that is not known. */
+  /** Free space on the log's disk, if known. */
   readonly freeBytes: () => number | undefined;
 }
 
-/** Adds what Raft and its storage tell of themselves. */
+/** Adds the metrics of Raft and its storage. */
 export function addRaftMetrics(metrics: Metrics, parts: RaftMetricsParts): void {
   const { raft, storage, freeBytes } = parts;
   addLeadership(metrics, raft);
@@ -67,7 +67,7 @@ function addLeadership(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
 }
 
 function addVoters(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
-  /** Only the leader hears from all. */
+  /** Only the leader hears from all voters. */
   const asLeader = (read: (status: RaftStatus) => number) => () => {
     const status = raft.status();
     return status.role === "leader" ? read(status) : undefined;
@@ -101,7 +101,7 @@ function addIndexes(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
   }
 }
 
-/** What Redis has yet to apply, in entries and in bytes; 0 where it is in step. */
+/** How far Redis is behind the log, in entries and bytes. */
 export function lagBehind(
   storage: Pick<RaftStorage, "sizeBytes">,
   appliedIndex: number,

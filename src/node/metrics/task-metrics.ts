@@ -1,5 +1,5 @@
-// The tasks of the whole mesh. The leader alone tells how many there are, and each node only what was done
-// while it led: so that the sum over all nodes is right whoever leads, and has led.
+// Task metrics for the whole mesh. Only the leader reports queue depths, and each node counts only its own
+// terms as leader. The sum over all nodes is therefore correct across leader changes.
 import type { TaskDepth } from "../../queue/statistics/task-series.js";
 import type { TaskDepths, TaskStatistics } from "../../queue/statistics/task-statistics.js";
 import {
@@ -10,7 +10,7 @@ import {
 } from "../../queue/statistics/task-tally.js";
 import type { BucketedSeries, Metrics, Sample } from "../../platform/telemetry/metrics.js";
 
-/** Doublings of a millisecond that have a bucket: 1 ms, 4 ms, 16 ms, …, 70 min. */
+/** Bucket bounds as powers of two milliseconds: 1 ms, 4 ms, 16 ms, …, 70 min. */
 const BUCKET_POWERS = [0, 2, 4, 6, 8, 10, 12, 14, 16, 18, 20, 22] as const;
 const BUCKETS = BUCKET_POWERS.map((power) => 2 ** power / 1_000);
 
@@ -29,13 +29,13 @@ const STATES = ["pending", "running", "scheduled", "dead"] as const;
 
 export interface TaskMetricsParts {
   readonly statistics: Pick<TaskStatistics, "led">;
-  /** As read for this scrape; undefined where this node does not lead, or Redis is away. */
+  /** The counts for this scrape. Undefined if this node does not lead or Redis is unavailable. */
   readonly depths: () => TaskDepths | undefined;
   /** Whether a live node handles the type. */
   readonly handles: (type: string) => boolean;
 }
 
-/** Adds what is known of tasks by queue and type. */
+/** Adds the task metrics by queue and type. */
 export function addTaskMetrics(metrics: Metrics, parts: TaskMetricsParts): void {
   addDepths(metrics, parts);
   const { statistics } = parts;

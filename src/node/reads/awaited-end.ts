@@ -1,5 +1,5 @@
-// Reads of a task that wait for its end: answered as soon as Redis shows it, which may be long after the log
-// has it.
+// Serves reads that wait for a task to finish. They return as soon as Redis shows the result, which may be long
+// after the log has it.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
@@ -8,7 +8,7 @@ import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { isEnd } from "../../queue/task/attempt-ending.js";
 import type { TaskFeed } from "./task-feed.js";
 
-/** Waits before a Redis that does not answer is asked again: the first one, which doubles, and the longest. */
+/** The initial and maximum delay of the exponential backoff while Redis is unavailable. */
 const AWAY_RETRY_MS = 50;
 const MAX_AWAY_RETRY_MS = 800;
 /** A waiting task is read again after every Settle. With many dependencies, the reads are spaced out. */
@@ -19,8 +19,8 @@ export interface AwaitedEndParts {
   readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "waitFor">;
   readonly feed: Pick<TaskFeed, "watch">;
   /**
-   * The task, in a state not older than the entry at `shows`; Redis is waited for until shortly after
-   * `untilMs` of the process's clock, or until nobody waits.
+   * Reads the task as of at least the entry at `shows`. Waits for Redis until shortly after `untilMs` on the
+   * monotonic clock, or until the signal is aborted.
    * @throws QueueError "not_found", "no_leader", "redis_unavailable"
    */
   readonly find: (id: string, shows: number, untilMs: number, signal: AbortSignal) => Promise<Task>;
@@ -34,16 +34,16 @@ export class AwaitedEnd {
   }
 
   /**
-   * Answers when the task has ended, at `untilMs` of the process's clock, or where nobody waits.
+   * Resolves when the task has finished, at `untilMs` on the monotonic clock, or when the signal is aborted.
    *
-   * @param shows index of an entry that the answer must reflect
-   * @throws QueueError as `find` does; "redis_unavailable" only once the time is up
+   * @param shows index of an entry that the response must reflect
+   * @throws QueueError as `find` does; "redis_unavailable" only after the timeout
    */
   async of(id: string, shows: number, untilMs: number, signal: AbortSignal): Promise<Task> {
     const { feed, find } = this.#parts;
     let atLeast = shows;
     for (;;) {
-      // Registered before the task is looked at, so that its end is not missed in between.
+      // Register before reading the task, so that it cannot finish unnoticed in between.
       const watch = feed.watch(id, Math.max(0, untilMs - performance.now()), signal);
       try {
         const runs = this.#runs(id, atLeast);
@@ -64,14 +64,17 @@ export class AwaitedEnd {
     }
   }
 
-  /** Whether it runs by the log, which is here as far as Redis has it: no read would show its end. */
+  /**
+   * Whether the task is running according to a log that is not behind Redis. A read could not then show it as
+   * finished.
+   */
   #runs(id: string, shows: number): boolean {
     const { machine, appliedWatch } = this.#parts;
     const isBehind = machine.appliedIndex < Math.max(shows, appliedWatch.applied);
     return !isBehind && machine.table.get(id) !== undefined;
   }
 
-  /** The task as Redis has it, as far as the log is here: the feed tells of no earlier end. */
+  /** Reads the task as of this node's applied index, because the feed reports only later changes. */
   async #shown(id: string, shows: number, untilMs: number, signal: AbortSignal): Promise<Task> {
     const { machine, appliedWatch } = this.#parts;
     const logged = machine.appliedIndex;
@@ -82,7 +85,7 @@ export class AwaitedEnd {
     return isThere ? this.#found(id, logged, untilMs, signal) : task;
   }
 
-  /** The task, where Redis tells it in time: who waits is not refused because it is away at this moment. */
+  /** Reads the task, retrying until the deadline while Redis is unavailable. */
   async #found(id: string, shows: number, untilMs: number, signal: AbortSignal): Promise<Task> {
     for (let waitMs = AWAY_RETRY_MS; ; waitMs = Math.min(2 * waitMs, MAX_AWAY_RETRY_MS)) {
       try {

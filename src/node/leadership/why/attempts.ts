@@ -1,5 +1,5 @@
-// Of each attempt of a task: why it ran where it did, and why it ended there. From the task's history
-// and the log; why its node was chosen only the leader knows that chose it.
+// Explains why each attempt of a task ran on its node and why it ended, from the task's history and the log.
+// Only the leader that made an assignment knows why it chose the node.
 import {
   AttemptOutcome,
   type AttemptRecord,
@@ -21,15 +21,15 @@ import { listed, reason } from "../../../queue/why/reason.js";
 import { fits, takesQueue } from "../../../queue/balancing/policy.js";
 
 export interface AttemptSources {
-  /** Undefined where this leader did not make the entry, or has forgotten it. */
+  /** Undefined if this leader did not propose the entry, or has evicted its record. */
   readonly placementOf: (fence: number) => Placement | undefined;
-  /** Undefined where the log does not reach back to it. */
+  /** Undefined if the entry has been compacted. */
   readonly termAt: (index: number) => number | undefined;
-  /** The newest decision that the node is to leave. */
+  /** The node's latest drain. */
   readonly drainOf: (nodeId: string) => DrainRecord | undefined;
 }
 
-/** Those that ended, oldest first, and the running one. */
+/** The ended attempts, oldest first, followed by the running one. */
 export function attemptsWhy(task: Task, sources: AttemptSources): AttemptWhy[] {
   const ended = task.history.map((record) => attemptWhy(task, record, sources, record));
   if (task.status !== TaskStatus.RUNNING) return ended;
@@ -158,5 +158,5 @@ function handedBack(
     : { code: "handed_back", message };
 }
 
-/** Written by scripts/overdue.lua. */
+/** Written by the Overdue command in scripts/lib/upkeep-commands.lua. */
 const DEADLINE_TEXT = "deadline exceeded";

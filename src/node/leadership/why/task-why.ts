@@ -1,5 +1,4 @@
-// Answers why a task stands where it does: reads the task, Redis and the log as they are, and asks the
-// leader's state.
+// Explains a task's current state, from Redis, the log and the leader's state.
 import { AttemptOutcome, type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type {
   AcceptedWhy,
@@ -27,7 +26,7 @@ import { deathReason, type DeathReason } from "../../../contract/resources/task.
 import type { NodeTaskReads } from "../../reads/task-reads.js";
 import { attemptsWhy } from "./attempts.js";
 
-/** Redis is given so long to show what is committed; then it is told that it is behind. */
+/** How long to wait for Redis to catch up before reporting it as behind. */
 const IN_STEP_MS = 500;
 
 export interface TaskWhyParts {
@@ -43,11 +42,11 @@ export interface TaskWhyParts {
   readonly queues: Pick<QueueReader, "tasksAhead">;
   readonly events: Pick<EventReader, "statusAt">;
   readonly appliedWatch: AppliedIndexWatch;
-  /** Term of an entry of the log; undefined where it is not kept any more. */
+  /** The term of a log entry. Undefined if it has been compacted. */
   readonly termAt: (index: number) => number | undefined;
 }
 
-/** Entry that ended a task; 0 where that is not known. */
+/** The entry that finished a task, or 0 if it is unknown. */
 interface End {
   readonly index: number;
   readonly term: number;
@@ -62,9 +61,9 @@ export class TaskWhy {
   }
 
   /**
-   * Why the task stands where it does; costs the same whatever the backlog.
+   * Explains the task's state. The cost does not depend on the size of the backlog.
    *
-   * @throws QueueError "not_leader", "not_found", "redis_unavailable" where only Redis knows the task
+   * @throws QueueError "not_leader", "not_found", or "redis_unavailable" if only Redis knows the task
    */
   async answer({ id }: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse> {
     const { nodeId, leadership, raft, machine, appliedWatch, termAt } = this.#parts;
@@ -117,10 +116,7 @@ export class TaskWhy {
     return { index, term: this.#parts.termAt(index) ?? 0, traceId };
   }
 
-  /**
-   * The task as Redis shows it; where it runs, as the table of assignments has it, which knows
-   * earlier.
-   */
+  /** The task from Redis, updated with a newer assignment from the assignment table. */
   async #read(id: string, signal: AbortSignal): Promise<Task> {
     const request = { id, waitMs: 0, linearizable: false, minIndex: 0 };
     const task = await this.#parts.reads.get(request, signal);
@@ -146,7 +142,7 @@ export class TaskWhy {
     return { ahead: undefined, keyHeadId: heads?.[0]?.task.id };
   }
 
-  /** The entry that ended it: told by its last attempt, or by the events, for as long as they are kept. */
+  /** The entry that finished the task, from its last attempt or from the events while they are retained. */
   async #end({ id, status, history, finishedAtMs }: Task): Promise<End> {
     const last = history.at(-1);
     const byAttempt = last?.finishedAtMs === finishedAtMs ? (last?.endedIndex ?? 0) : 0;
@@ -157,8 +153,8 @@ export class TaskWhy {
 
   async #endIndex(id: string, status: TaskStatus): Promise<number> {
     const { reader, events } = this.#parts;
-    // A later entry may have changed the task, too (tasks that waited for it): only the event says
-    // that it ended there.
+    // A later entry may also have changed the task, to settle its dependents. Only the event shows that it
+    // finished there.
     const changedIndex = (await reader.getStates([id])).get(id)?.changedIndex ?? 0;
     return (await events.statusAt(changedIndex, id)) === status ? changedIndex : 0;
   }
@@ -173,7 +169,7 @@ export class TaskWhy {
   }
 }
 
-/** A completed attempt is not stored by itself: it ended with the task. */
+/** A completed attempt is not stored separately, because it ended with the task. */
 function withEnd(task: Task, index: number): Task {
   const history = task.history.map((record) =>
     record.outcome === AttemptOutcome.COMPLETED ? { ...record, endedIndex: index } : record,
@@ -181,7 +177,7 @@ function withEnd(task: Task, index: number): Task {
   return { ...task, history };
 }
 
-// Why a task that runs or has ended is in that state.
+// Explains the state of a running or finished task.
 
 const DEATHS: Readonly<Record<DeathReason, string>> = {
   deadline_exceeded: "its deadline passed before it completed",
@@ -191,7 +187,7 @@ const DEATHS: Readonly<Record<DeathReason, string>> = {
   not_retryable: "its handler reported a non-retryable error",
 };
 
-/** @param end entry of the log that ended it, where that is known */
+/** @param end the log entry that finished it, if known */
 export function stateReasons(
   task: Task,
   attempts: readonly AttemptWhy[],
