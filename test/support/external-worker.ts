@@ -1,4 +1,4 @@
-// An application's process with a worker, for tests that end it, freeze it or cut it off.
+// Runs an external worker as a child process, for tests that kill, freeze or disconnect it.
 import { type ChildProcess, spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import type { Proofs } from "../../src/sdk/client/secured.js";
@@ -12,13 +12,13 @@ export interface ExternalWorkerOptions {
   readonly name: string;
   /** host:port of the nodes that it tries first. */
   readonly nodes: readonly string[];
-  /** Of the journal's handlers. */
+  /** The journal handlers to register. */
   readonly types: readonly string[];
   readonly concurrency?: number;
   readonly journal: Journal;
-  /** For a mesh that wants to be shown something. */
+  /** Credentials for a secured mesh. */
   readonly proofs?: Proofs;
-  /** Beside the environment of this process. */
+  /** Added to this process's environment. */
   readonly env?: NodeJS.ProcessEnv;
 }
 
@@ -39,14 +39,14 @@ export class ExternalWorkerProcess {
     this.ended = ended(this.#child);
   }
 
-  /** Resolves once the mesh has the worker. */
+  /** Resolves once the worker is attached. */
   static async start(options: ExternalWorkerOptions): Promise<ExternalWorkerProcess> {
     const worker = ExternalWorkerProcess.launch(options);
     await worker.attached();
     return worker;
   }
 
-  /** Does not wait for anything. */
+  /** Starts the worker without waiting for it to attach. */
   static launch(options: ExternalWorkerOptions): ExternalWorkerProcess {
     return new ExternalWorkerProcess(options);
   }
@@ -60,7 +60,7 @@ export class ExternalWorkerProcess {
     return this.#child.pid;
   }
 
-  /** As the mesh names it. */
+  /** The worker's id in the mesh. */
   get id(): string {
     return /attached (\S+)/.exec(this.#output)?.[1] ?? "";
   }
@@ -69,7 +69,7 @@ export class ExternalWorkerProcess {
     this.#child.kill(signal);
   }
 
-  /** Ends it, whatever became of it. */
+  /** Kills the process, even if it is frozen. */
   async close(): Promise<void> {
     this.signal("SIGCONT");
     this.signal("SIGKILL");

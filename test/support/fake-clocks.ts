@@ -1,10 +1,13 @@
-// Clocks that tests set: those of several machines, which run at the same speed.
+// Clocks that tests control. They model several machines whose clocks run at the same rate.
 import type { Clocks } from "../../src/queue/log-time/clocks.js";
 
 export class FakeClocks implements Clocks {
   #monotonicMs: number;
 
-  /** @param wall what its wall clock shows at first; @param monotonic what the other one does */
+  /**
+   * @param wall the initial wall clock time
+   * @param monotonic the initial monotonic time
+   */
   constructor(
     public wall: number,
     monotonic = 1_000,
@@ -25,18 +28,18 @@ export class FakeClocks implements Clocks {
     this.#monotonicMs += ms;
   }
 
-  /** The machine sleeps: its monotonic clock stands. */
+  /** Simulates a system suspend, during which the monotonic clock stops. */
   sleep(ms: number): void {
     this.wall += ms;
   }
 
-  /** Somebody sets the wall clock. */
+  /** Steps the wall clock. */
   set(byMs: number): void {
     this.wall += byMs;
   }
 }
 
-/** The clocks of this process, whose wall clock is wrong by as much as a test says. */
+/** The real clocks of this process, with a wall clock offset that the test sets. */
 export class ShiftedClocks implements Clocks {
   aheadMs = 0;
 

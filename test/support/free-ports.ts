@@ -1,19 +1,19 @@
-// Ports to listen on, several in a row: the nodes of a mesh count up from the first.
+// Finds consecutive free ports, because a mesh's nodes count up from the first.
 import { randomInt } from "node:crypto";
 import { createServer } from "node:net";
 
-// Below the ports that systems hand out for outgoing connections, and that `up` takes for its Redis.
+// The range is below the ephemeral ports and the ports that `up` uses for its Redis.
 const FIRST_PORT = 7_000;
 const LAST_PORT = 15_000;
-/** Files of tests that run at a time have ports of their own: what one takes it may use much later. */
+/** Concurrent test files get separate ranges, because a file may use a port long after it reserved it. */
 const SHARES = 4;
 const SHARE_PORTS = (LAST_PORT - FIRST_PORT) / SHARES;
-/** The one among them that `fetch` never calls (https://fetch.spec.whatwg.org/#port-blocking). */
+/** The only port in the range that `fetch` blocks (https://fetch.spec.whatwg.org/#port-blocking). */
 const BLOCKED_PORT = 10_080;
 
 const given = new Set<number>([BLOCKED_PORT]);
 
-/** So many free ports in a row. */
+/** Returns `count` consecutive free ports. */
 export async function freePorts(count: number): Promise<number[]> {
   const share = Number(process.env["VITEST_POOL_ID"] ?? 0) % SHARES;
   for (;;) {

@@ -1,6 +1,5 @@
-// Task types that write down what happens to each of their runs, a line of JSON in one file for each
-// process or named node, so that a test sees what handlers did whatever the mesh says of it. The folder is named by
-// the environment variable JOURNAL_FOLDER.
+// Task types that record the events of each run as JSON lines, in one file per process or named node. Tests use
+// them to see what handlers did, independently of what the mesh reports. JOURNAL_FOLDER names the folder.
 import { execFileSync } from "node:child_process";
 import { appendFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,9 +7,9 @@ import { performance } from "node:perf_hooks";
 import { clearInterval, setInterval } from "node:timers";
 import { setImmediate as nextTurn, setTimeout as delay } from "node:timers/promises";
 
-/** A run that goes on says so this often. */
+/** Interval between a run's "running" events. */
 const SIGN_MS = 50;
-/** A test that fails is to end all the same. */
+/** Ensures that a failing test still finishes. */
 const BURN_AT_MOST_MS = 20_000;
 
 /**
@@ -41,7 +40,7 @@ function write(node, event, task, context, reason) {
     atNs,
     reason,
   };
-  // One write to a file opened with O_APPEND: whole lines, also where a process is killed.
+  // A single O_APPEND write keeps lines whole, even if the process is killed.
   appendFileSync(join(folder(), `${node}.jsonl`), `${JSON.stringify(line)}\n`);
 }
 
@@ -57,7 +56,10 @@ function msOf(data) {
   return ms;
 }
 
-/** Whether no other run of the task has asked. @param {Task} task */
+/**
+ * Whether this is the first run of the task to call it.
+ * @param {Task} task
+ */
 function isFirst({ id }) {
   try {
     writeFileSync(join(folder(), `${id}.first`), "", { flag: "wx" });
@@ -78,7 +80,7 @@ function tells(task, { log, progress }) {
 }
 
 /**
- * Submits two tasks and one that waits for both, and says which they are; `{failures: n}` as `hold`.
+ * Submits two tasks and one that depends on both, and returns their ids. Accepts `{failures: n}` like `hold`.
  * @param {Task} task
  * @param {Context} context
  */
@@ -90,7 +92,10 @@ async function family(task, context) {
   return [...after, whole.id];
 }
 
-/** Whether the attempt is one of those that are to fail. @param {Task} task */
+/**
+ * Whether this attempt should fail.
+ * @param {Task} task
+ */
 function isToFail({ data, attempt }) {
   const { failures = 0 } = /** @type {{ failures?: number }} */ (data);
   return attempt <= failures;
@@ -104,15 +109,15 @@ export function handlersOf(node) {
   /** @type {(event: string, task: Task, context: Context, reason?: string) => void} */
   const note = (event, task, context, reason) => write(node, event, task, context, reason);
   return {
-    /** Notes its start and ends at once. */
+    /** Records its start and finishes immediately. */
     note: (/** @type {Task} */ task, /** @type {Context} */ context) => {
       note("started", task, context);
       return { pid: process.pid };
     },
 
     /**
-     * Runs for `{ms}`, or until its signal is aborted, and notes which. With `{failures: n}` its first n
-     * attempts fail.
+     * Runs for `{ms}` or until it is aborted, and records which. With `{failures: n}`, its first n attempts
+     * fail.
      */
     hold: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
       note("started", task, context);
@@ -132,10 +137,10 @@ export function handlersOf(node) {
     family,
     "family-in-thread": { thread: true, handler: family },
 
-    /** What it has waited for. */
+    /** Returns the results of its dependencies. */
     gather: (/** @type {Task} */ _, /** @type {Context} */ context) => context.results(),
 
-    /** Ends its process from outside, as the system does that runs out of memory. */
+    /** Kills its process from outside, as the OOM killer does. */
     lethal: (/** @type {Task} */ task, /** @type {Context} */ context) => {
       note("started", task, context);
       execFileSync("kill", ["-KILL", String(process.pid)]);
@@ -149,13 +154,13 @@ export function handlersOf(node) {
       return null;
     },
 
-    /** Ends whatever it runs in. */
+    /** Exits its process or thread. */
     exits: (/** @type {Task} */ task, /** @type {Context} */ context) => {
       note("started", task, context);
       process.exit(1);
     },
 
-    /** Throws what nobody can read. */
+    /** Throws a value that cannot be inspected. */
     "throws-odd": (/** @type {Task} */ task, /** @type {Context} */ context) => {
       note("started", task, context);
       const { proxy, revoke } = Proxy.revocable({}, {});
@@ -164,8 +169,8 @@ export function handlersOf(node) {
     },
 
     /**
-     * The first run of the task lets nothing else run for `{ms}`, then notes whether it may go on. Every
-     * other run ends at once.
+     * The first run blocks the event loop for `{ms}`, then records whether it was aborted. Later runs finish
+     * immediately.
      */
     block: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
       note("started", task, context);
@@ -183,7 +188,7 @@ export function handlersOf(node) {
       return { pid: process.pid };
     },
 
-    /** Reports each of `{percents}`, apart, then runs until its signal is aborted or `{ms}` are over. */
+    /** Reports each of `{percents}` at intervals, then runs until it is aborted or `{ms}` has passed. */
     progressing: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
       const { percents } = /** @type {{ percents: number[] }} */ (task.data);
       note("started", task, context);
@@ -195,14 +200,14 @@ export function handlersOf(node) {
       return null;
     },
 
-    /** Runs for `{ms}`, on the node `{slowNode}` for `{slowMs}`. */
+    /** Runs for `{ms}`, or for `{slowMs}` on the node `{slowNode}`. */
     uneven: async (/** @type {Task} */ task, /** @type {Context} */ { signal }) => {
       const { slowNode, slowMs } = /** @type {{ slowNode: string, slowMs: number }} */ (task.data);
       await delay(node === slowNode ? slowMs : msOf(task.data), undefined, { signal });
       return null;
     },
 
-    /** Keeps a processor busy and never yields, until it is told to stop or nothing is to be gained. */
+    /** Spins without yielding until it is aborted or BURN_AT_MOST_MS has passed. */
     burn: {
       thread: true,
       handler: (/** @type {Task} */ task, /** @type {Context} */ context) => {
@@ -213,17 +218,17 @@ export function handlersOf(node) {
       },
     },
 
-    /** Writes two lines and two values of progress at once; with `{failures: n}` its first n attempts fail. */
+    /** Logs two lines and reports progress twice. With `{failures: n}`, its first n attempts fail. */
     tells,
     "tells-apart": { thread: true, handler: tells },
 
-    /** As hold, but goes on when it is told to stop: its result then comes too late. */
+    /** Like `hold`, but ignores an abort, so that its result arrives too late. */
     stubborn: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
       note("started", task, context);
       context.signal.addEventListener("abort", () => {
         note("aborted", task, context, context.signal.reason.reason);
       });
-      // In steps: while the process is frozen its time stands still.
+      // Waits in steps, so that time spent frozen does not count.
       for (let leftMs = msOf(task.data); leftMs > 0; leftMs -= SIGN_MS) await delay(SIGN_MS);
       note("ended", task, context);
       return { pid: process.pid };

@@ -1,4 +1,4 @@
-// What the handlers of journal-handlers.mjs have written down.
+// Reads the events that the handlers of journal-handlers.mjs have recorded.
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -14,18 +14,18 @@ export interface JournalLine {
   readonly attempt: number;
   readonly fence: number;
   readonly pid: number;
-  /** Id of the node where it has handlers of its own; else the pid. */
+  /** The id of the node if it has its own handler module, otherwise the pid. */
   readonly node: string;
   /** Monotonic clock of the machine, in nanoseconds. */
   readonly atNs: string;
-  /** Of an abort. */
+  /** The reason for an abort. */
   readonly reason?: string;
 }
 
 export class Journal {
   readonly folder = mkdtempSync(path.join(tmpdir(), "taskmesh-journal-"));
 
-  /** A module with the same handlers, which sign with the name of the node. */
+  /** Writes a module whose handlers record events under the node's name, and returns its path. */
   handlersOf(node: string): string {
     const file = path.join(this.folder, `${node}.mjs`);
     const source = pathToFileURL(journalHandlers).href;
@@ -37,12 +37,12 @@ export class Journal {
     return file;
   }
 
-  /** What happened so far; lines of one process are in the order of writing. */
+  /** Returns all events except "running". Each process's lines are in write order. */
   lines(): JournalLine[] {
     return this.all().filter(({ event }) => event !== "running");
   }
 
-  /** The same, with the signs that runs give while they go on. */
+  /** Returns all events, including the periodic "running" ones. */
   all(): JournalLine[] {
     return readdirSync(this.folder)
       .filter((file) => file.endsWith(".jsonl"))

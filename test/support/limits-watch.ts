@@ -107,12 +107,12 @@ export class LimitsWatch {
   }
 }
 
-/** In each window that ends with the last start, a burst and what the rate gives for its length. */
+/** Checks that every window up to the last start has at most the burst plus the rate's allowance. */
 function isWithin({ rate, starts }: Scope): boolean {
   if (rate === undefined) return true;
   const last = starts.at(-1) ?? 0;
   return starts.every((startMs, at) => {
-    // The clock counts whole milliseconds: the last one counts as well.
+    // The clock counts whole milliseconds, so the last one is included.
     const given = ((last - startMs + 1) * rate.count) / rate.perMs;
     return starts.length - at < rate.burst + given;
   });

@@ -1,5 +1,5 @@
-// What a test has done to the links of its mesh, by the names of nodes, "gateway" and "redis". Nodes
-// that are dead stay silent when everything else is healed.
+// Injects faults into a test mesh's links, by node id, "gateway" or "redis". Killed nodes stay unreachable when
+// the other faults are healed.
 import {
   GATEWAY_PEER,
   type LinkRule,
@@ -21,7 +21,7 @@ export class MeshFaults {
     this.#nodes = nodes;
   }
 
-  /** Cuts every link between peers of different groups; who is in no group keeps all links. */
+  /** Cuts every link between different groups. A peer in no group keeps its links. */
   partition(...groups: readonly (readonly string[])[]): void {
     groups.forEach((group, at) => {
       const others = groups.filter((_, other) => other !== at).flat();
@@ -34,7 +34,7 @@ export class MeshFaults {
     this.impair(a, b, { cut: true });
   }
 
-  /** Nothing gets from `from` to `to`; the way back stays open. */
+  /** Cuts the direction from `from` to `to` only. */
   cutOneWay(from: string, to: string): void {
     this.#want(from, to, { cut: true });
     this.#apply();
@@ -47,7 +47,7 @@ export class MeshFaults {
     this.#apply();
   }
 
-  /** Cuts a peer off from everything but those that are named. */
+  /** Cuts a peer off from all others, except the named ones. */
   isolate(peer: string, ...except: readonly string[]): void {
     for (const other of this.#everyone()) {
       if (other === peer || except.includes(other)) continue;
@@ -57,7 +57,7 @@ export class MeshFaults {
     this.#apply();
   }
 
-  /** Heals the link between two, or every link. */
+  /** Heals the link between two peers, or every link. */
   heal(a?: string, b?: string): void {
     for (const [key, { from, to }] of [...this.#wanted]) {
       const named = [from, to];
@@ -68,7 +68,7 @@ export class MeshFaults {
     this.#apply();
   }
 
-  /** Nothing is heard of a node any more, until it is revived. */
+  /** Cuts all of a node's links until it is revived. */
   silence(id: string): void {
     this.#dead.add(id);
     this.#apply();
@@ -98,7 +98,7 @@ export class MeshFaults {
     const wanted = this.#wanted.get(`${from} ${to}`) ?? noImpairment(from, to);
     const silent = this.#dead.has(from) || this.#dead.has(to);
     const rule = silent ? { ...wanted, cut: true } : wanted;
-    // Put anew, a rule would begin its time anew.
+    // Setting an unchanged rule again would restart its timer.
     const now = this.#table.direction(from, to).rule ?? noImpairment(from, to);
     if (JSON.stringify(now) !== JSON.stringify(rule)) this.#table.set(rule);
   }

@@ -1,16 +1,16 @@
-// What has happened to a mesh from the outside: what was submitted and how that was answered, and who
-// led when. Together with the journal of the handlers it is what the invariants are checked against.
+// Records a mesh's externally visible history: submissions, their responses and leadership changes. The
+// invariants are checked against it and the handlers' journal.
 import type { RunningNode } from "../../src/node/assembly/node.js";
 import type { MeshHttp, ProblemView, TaskView } from "./mesh-http.js";
 
-/** Refusals after which a submission surely was not kept. */
+/** Error codes that guarantee that a submission was not stored. */
 const NOT_KEPT: readonly string[] = ["no_leader", "no_node", "overloaded", "not_ready", "stopping"];
 
 export type Submission = { readonly mark: string } & (
   | { readonly kind: "acknowledged"; readonly id: string }
-  /** It must not be there. */
+  /** The task must not exist. */
   | { readonly kind: "refused"; readonly code: string }
-  /** It may be there or not. */
+  /** The task may or may not exist. */
   | { readonly kind: "unknown"; readonly reason: string }
 );
 
@@ -25,7 +25,7 @@ function dataOf({ data }: Readonly<Record<string, unknown>>): object {
   return typeof data === "object" && data !== null ? data : {};
 }
 
-/** The mark that a submission of the history left in its task. */
+/** Returns the mark that `MeshHistory.submit` added to a task's data. */
 export function markOf({ data }: Pick<TaskView, "data">): string | undefined {
   if (typeof data !== "object" || data === null || !("mark" in data)) return undefined;
   return typeof data.mark === "string" ? data.mark : undefined;
@@ -40,7 +40,7 @@ export class MeshHistory {
     return this.submissions.flatMap((one) => (one.kind === "acknowledged" ? [one.id] : []));
   }
 
-  /** Writes down every change of a node's role from now on. */
+  /** Records the node's role changes from now on. */
   follow(node: string, { raft }: RunningNode): void {
     const record = ({ term, role, leader }: RunningNode["raft"]["softState"]): void => {
       this.roles.push({ node, term, role, leader });
@@ -49,7 +49,7 @@ export class MeshHistory {
     raft.onSoftState(record);
   }
 
-  /** Submits once, over HTTP, and writes down the answer whatever it is; `data` is an object. */
+  /** Submits once over HTTP and records the outcome. The task's `data` must be an object. */
   async submit(
     http: MeshHttp,
     task: Readonly<Record<string, unknown>>,

@@ -1,4 +1,4 @@
-// The gateway as its clients see it, over HTTP.
+// An HTTP client of the gateway, for tests.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 
@@ -33,7 +33,7 @@ export interface TaskView {
   }[];
 }
 
-/** As a submission is answered. */
+/** The response to a submission. */
 export interface SubmittedView extends TaskView {
   readonly durability: { readonly level: string; readonly index: number };
 }
@@ -119,7 +119,7 @@ const ELECTION_MS = 15_000;
 export class MeshHttp {
   readonly #fetch: Fetch | Promise<Fetch>;
 
-  /** @param send by which it calls; one of its own where the gateway has TLS */
+  /** @param send the fetch to use, for example if the gateway has TLS */
   constructor(
     readonly url: string,
     send: Fetch | Promise<Fetch> = fetch,
@@ -127,7 +127,7 @@ export class MeshHttp {
     this.#fetch = send;
   }
 
-  /** One call; any status is an answer. The body's type is the caller's claim. */
+  /** Makes one call and returns the response for any status. The body's type is not checked. */
   async call<T>(
     method: string,
     path: string,
@@ -148,14 +148,14 @@ export class MeshHttp {
     return { status: response.status, headers: response.headers, body: parsed as T };
   }
 
-  /** The body of an answer with a status of 200 or 201. */
+  /** Returns the body of a 200 or 201 response, and throws otherwise. */
   async expectOk<T>(method: string, path: string, body?: unknown): Promise<T> {
     const untilMs = Date.now() + ELECTION_MS;
     for (;;) {
       const answer = await this.call<T>(method, path, body);
       if (answer.status === 200 || answer.status === 201) return answer.body;
       const text = JSON.stringify(answer.body);
-      // As a client does, it asks again: nothing was taken, and a busy machine elects slowly.
+      // Retry as a client would. The request was not accepted, and elections are slow on a busy machine.
       const isElecting = answer.status === 503 && text.includes('"code":"no_leader"');
       if (!isElecting || Date.now() > untilMs) {
         throw new Error(`${method} ${path}: ${answer.status} ${text}`);
@@ -172,11 +172,11 @@ export class MeshHttp {
     return this.expectOk("GET", `/tasks/${id}`);
   }
 
-  /** The task once it has ended; the test's own time limit is the one that counts. */
+  /** Waits for the task to finish. Only the test's own timeout limits the wait. */
   async ended(id: string): Promise<TaskView> {
     for (;;) {
       const { status, body, headers } = await this.call<TaskView>("GET", `/tasks/${id}?wait=20s`);
-      // As a client does: Redis, or the mesh, may be behind for longer than a call waits.
+      // Retry as a client would, because Redis or the mesh may lag for longer than one call waits.
       const isOfTheMoment = status === 503 && headers.has("retry-after");
       if (status !== 200 && !isOfTheMoment) {
         throw new Error(`GET /tasks/${id}: ${status} ${JSON.stringify(body)}`);
@@ -197,7 +197,7 @@ export class MeshHttp {
     return (await this.cluster()).version >= version;
   }
 
-  /** Tasks by state; throws while Redis cannot tell. */
+  /** Returns task counts by state. Throws while Redis cannot provide them. */
   async counts(): Promise<Counts> {
     const { counts } = await this.cluster();
     if (counts === null) throw new Error("there are no counts");

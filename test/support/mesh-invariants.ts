@@ -1,11 +1,11 @@
-// What holds of every mesh once its faults are healed, whatever they were: nothing acknowledged is
-// lost, each task ends once, no task has two owners at a time, no term two leaders.
+// Checks the invariants that hold for any mesh once its faults are healed: no acknowledged task is lost, each
+// task finishes once, no task has two owners at a time, and no term has two leaders.
 import type { Journal, JournalLine } from "./journal.js";
 import { markOf, type MeshHistory, type RoleChange, type Submission } from "./mesh-history.js";
 import type { MeshHttp, TaskView } from "./mesh-http.js";
 import { waitFor } from "./wait-for.js";
 
-/** An id that none has. */
+/** An id that no task has. */
 const NO_TASK = "00000000000000000000000000";
 const ENDED: readonly string[] = ["completed", "dead", "cancelled"];
 
@@ -16,8 +16,8 @@ export interface Observed {
 }
 
 /**
- * Waits until every acknowledged task has ended, and names whatever does not hold.
- * @throws Error where they do not end in time
+ * Waits until every acknowledged task has finished, and returns the violations.
+ * @throws Error if the tasks do not finish in time
  */
 export async function violations({ http, history, journal }: Observed): Promise<string[]> {
   const acknowledged = new Set(history.acknowledged());
@@ -35,16 +35,16 @@ export async function violations({ http, history, journal }: Observed): Promise<
   return faultsOf({ submissions, roles, lines: journal.lines(), tasks });
 }
 
-/** All that is known of what happened. */
+/** Everything recorded about a run. */
 export interface Happened {
   readonly submissions: readonly Submission[];
   readonly roles: readonly RoleChange[];
   readonly lines: readonly JournalLine[];
-  /** Every task that there is, in the end. */
+  /** The final state of every task. */
   readonly tasks: readonly TaskView[];
 }
 
-/** What does not hold; each in a sentence. */
+/** Returns one sentence for each violation. */
 export function faultsOf({ submissions, roles, lines, tasks }: Happened): string[] {
   return [
     ...lost(submissions, tasks),
@@ -55,7 +55,7 @@ export function faultsOf({ submissions, roles, lines, tasks }: Happened): string
   ];
 }
 
-/** Redis reflects all that was acknowledged by now; a listing alone may be behind. */
+/** Waits until Redis has applied everything acknowledged so far, because a listing alone may be stale. */
 async function reflected(http: MeshHttp): Promise<void> {
   const { status } = await http.call("GET", `/tasks/${NO_TASK}?consistency=linearizable`);
   if (status !== 404) throw new Error(`a linearizable read is answered ${status}`);
@@ -106,7 +106,7 @@ interface Run {
   readonly node: string;
   readonly fence: number;
   readonly startedAtMs: number;
-  /** When it was over or was told to stop, whichever came first; Infinity where it was neither. */
+  /** When it finished or was aborted, whichever came first. Infinity if neither happened. */
   readonly endedAtMs: number;
 }
 
@@ -120,7 +120,7 @@ function wrongOwners(lines: readonly JournalLine[], tasks: readonly TaskView[]):
   });
 }
 
-/** Every start is a run of its own, so that a second one under the same fence is seen. */
+/** Every start counts as a separate run, so that a second start under the same fence is detected. */
 function runsOf(lines: readonly JournalLine[], momentary: boolean): Run[] {
   return lines
     .filter(({ event }) => event === "started")
@@ -153,7 +153,7 @@ function overlaps(id: string, runs: readonly Run[]): string[] {
   });
 }
 
-/** The record must name the node that ran it, where it still has the attempt. */
+/** Checks that each attempt still in the task's history names the node that ran it. */
 function strangers(id: string, runs: readonly Run[], task: TaskView | undefined): string[] {
   return runs.flatMap(({ node, fence }) => {
     const attempt = task?.history.find((one) => one.fence === fence);

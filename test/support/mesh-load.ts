@@ -1,4 +1,4 @@
-// Load on a mesh, and whether what was acknowledged was also done.
+// Submits load to a mesh and checks that every acknowledged task completes.
 import { expect } from "vitest";
 import type { BatchView, MeshHttp } from "./mesh-http.js";
 import { waitFor } from "./wait-for.js";
@@ -11,16 +11,16 @@ export interface LoadOptions {
   readonly queue: string;
   readonly type: string;
   readonly batchItems?: number;
-  /** Of each task; its number unless it is named. */
+  /** The data of each task. Default: the task's number. */
   readonly data?: unknown;
-  /** Told after each acknowledged batch how many tasks are acknowledged by now. */
+  /** Called after each batch with the number of tasks acknowledged so far. */
   readonly onProgress?: (acknowledged: number) => void;
 }
 
 /**
- * Submits so many tasks in batches. Every task carries an idempotency key and what is not
- * acknowledged is sent again, as a client does that wants each task exactly once.
- * @returns ids of the acknowledged tasks, in the order of submission
+ * Submits `count` tasks in batches, exactly once. Every task has an idempotency key, and unacknowledged batches
+ * are resent.
+ * @returns the task ids, in submission order
  */
 export async function submitLoad(http: MeshHttp, options: LoadOptions): Promise<string[]> {
   const { count, batchItems = 500 } = options;
@@ -65,7 +65,7 @@ async function submitBatch(
   return waitFor(`tasks ${from} to ${to} of ${queue} are acknowledged`, probe, GIVE_UP_AFTER_MS);
 }
 
-/** Waits until the mesh's record shows each task completed, and each exactly once. */
+/** Waits until every acknowledged task is completed, and checks that each completed exactly once. */
 export async function expectCompletedOnce(
   http: MeshHttp,
   queue: string,
@@ -74,7 +74,7 @@ export async function expectCompletedOnce(
   const completed = await waitFor(
     `${acknowledged.length} tasks of ${queue} are completed`,
     async () => {
-      // The counts are cheap; the tasks are read only where they may be all there.
+      // Counts are cheap, so list the tasks only once none is unfinished.
       const { pending, running, scheduled } = await http.counts();
       if (pending + running + scheduled > 0) throw new Error(`${pending} pending, ${running} run`);
       const tasks = await http.tasksOf(queue, "completed");

@@ -1,4 +1,4 @@
-// `taskmesh up` as a child process: the built product with ports, data folder and Redis of its own.
+// Runs the built `taskmesh up` as a child process, with its own ports, data folder and Redis.
 import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -23,26 +23,26 @@ import { TestTokens } from "./tokens.js";
 import { waitFor } from "./wait-for.js";
 
 const READY_MS = 60_000;
-/** What each node adds to it: they share the machine, and start a few at a time. */
+/** Extra startup time per node, because nodes share the machine and start a few at a time. */
 const READY_PER_NODE_MS = 5_000;
 
 export interface MeshProcessOptions {
-  /** Laid over the config of the tests, section by section. */
+  /** Merged over the test config, section by section. */
   readonly config?: Readonly<Record<string, Readonly<Record<string, unknown>>>>;
   readonly env?: NodeJS.ProcessEnv;
-  /** That the test itself shows to the gateway. */
+  /** The token that the test sends to the gateway. */
   readonly token?: string;
-  /** All of its connections have TLS, and both ends show certificates. Default: no. */
+  /** Whether all connections use mutual TLS. Default false. */
   readonly tls?: boolean;
-  /** Every call takes a token; `http` shows that of an admin. Beside `tls`. Default: no. */
+  /** Whether every call requires a token. `http` then sends an admin token. Use with `tls`. Default false. */
   readonly tokens?: boolean;
-  /** Nodes that found it. Default 3. */
+  /** Number of nodes that bootstrap the mesh. Default 3. */
   readonly nodes?: number;
   /** Further arguments of `up`. */
   readonly args?: readonly string[];
 }
 
-/** What a mesh is secured with. */
+/** The certificates and tokens of a mesh. */
 interface Security {
   readonly certificates: TestCertificates | undefined;
   readonly tokens: TestTokens | undefined;
@@ -88,7 +88,7 @@ export class MeshProcess {
     writeFileSync(this.configFile, JSON.stringify(config));
   }
 
-  /** Starts `up` and waits until it says that all is ready. */
+  /** Starts `up` and waits until it reports that it is ready. */
   static async start(options: MeshProcessOptions = {}): Promise<MeshProcess> {
     buildCli();
     const { nodes = 3 } = options;
@@ -106,13 +106,13 @@ export class MeshProcess {
     return mesh;
   }
 
-  /** What an application shows to it. */
+  /** Credentials for an application. */
   get proofs(): Proofs {
     const { certificates, tokens } = this.#security;
     return { tls: certificates?.folder, token: tokens?.admin };
   }
 
-  /** Files with the certificate of a client; undefined where there is no TLS. */
+  /** The client certificate's files. Undefined without TLS. */
   get clientFiles(): CertificateFiles | undefined {
     return this.#security.certificates?.filesOf({ role: "client" });
   }
@@ -132,7 +132,7 @@ export class MeshProcess {
     const command = [cliEntry, "up", "--json", "--config", this.configFile, ...args];
     const child = spawn(process.execPath, command, {
       cwd: this.folder,
-      // As under npm: `up` then ends when this process does, however that happens.
+      // As under npm, `up` then exits with this process, however that exits.
       env: { ...plainEnvironment(this.#options.env), npm_lifecycle_event: "test" },
       stdio: ["ignore", "pipe", "pipe"],
     });
@@ -151,7 +151,7 @@ export class MeshProcess {
     failure.catch(() => undefined);
   }
 
-  /** What `up` has told people so far. */
+  /** Returns what `up` has written to stderr so far. */
   said(): string {
     return this.#said;
   }
@@ -167,7 +167,7 @@ export class MeshProcess {
     return gateway.pid;
   }
 
-  /** Pid of a node's process, as the system has it. */
+  /** Returns the pid of a node from the process table. */
   nodePid(id: string): number {
     const node = this.family().find(({ command }) => command.includes(`node --id ${id} `));
     if (node === undefined) throw new Error(`no node ${id} runs`);
@@ -188,7 +188,7 @@ export class MeshProcess {
     return this.nodeIds.find((id) => id !== leader) ?? "";
   }
 
-  /** All nodes take work, and one of them leads. */
+  /** Waits until all nodes are active and one is the leader. */
   async whole(): Promise<void> {
     await waitFor("all nodes take work", async () => {
       const workers = await this.http.workers();
@@ -199,7 +199,7 @@ export class MeshProcess {
     });
   }
 
-  /** Sends a signal to `up` and waits for its end. */
+  /** Sends a signal to `up` and waits for it to exit. */
   async signal(signal: NodeJS.Signals): Promise<Ended> {
     const end = this.#end;
     if (end === undefined) throw new Error("up is not running");
@@ -209,13 +209,13 @@ export class MeshProcess {
 
   /** Lock files of the data folder and of the nodes below it. */
   locks(): string[] {
-    // The files that the kernel's locks are on stay, and hold nothing by themselves.
+    // The files for kernel locks are not listed, because they remain but lock nothing on their own.
     return readdirSync(this.dataDir, { recursive: true, encoding: "utf8" }).filter((name) =>
       /^lock-|\.lock$/.test(path.basename(name)),
     );
   }
 
-  /** Ends all of it, whatever became of it, and removes the folder. */
+  /** Stops all processes, killing them if necessary, and removes the folder. */
   async close(): Promise<void> {
     const child = this.#child;
     const end = this.#end;
@@ -238,6 +238,6 @@ function killQuietly(pid: number): void {
   try {
     process.kill(pid, "SIGKILL");
   } catch {
-    // It has ended by itself.
+    // It has already exited.
   }
 }

@@ -1,5 +1,5 @@
-// Stories told on one mesh, one after the other, in which anything may be done to it: at the end of
-// each everything is healed and the invariants are checked.
+// Declares fault injection tests that run in sequence on one mesh. After each test, all faults are healed and
+// the invariants are checked.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { type MeshOptions, startMesh, type TestMesh } from "./start-mesh.js";
 
@@ -9,12 +9,12 @@ const STORY_MS = 180_000;
 export type Story = (name: string, tell: (mesh: TestMesh) => Promise<void>) => void;
 
 /**
- * Starts a mesh for the stories of a file, or of a `describe`, and returns what declares one. A story
- * need not heal, wait for its tasks to end, or close anything.
+ * Starts a mesh for a file or `describe`, and returns a function that declares a test on it. The test need not
+ * heal faults, wait for its tasks or close anything.
  */
 export function meshStories(of: MeshOptions | (() => Promise<MeshOptions>)): Story {
   let mesh: TestMesh;
-  /** A fault is told by the story that found it, not by all that follow. */
+  /** A violation is reported only by the test that first finds it. */
   const told = new Set<string>();
   beforeAll(async () => {
     const options = typeof of === "function" ? await of() : of;
@@ -28,7 +28,7 @@ export function meshStories(of: MeshOptions | (() => Promise<MeshOptions>)): Sto
       const found = (await mesh.violations()).filter((fault) => !told.has(fault));
       for (const fault of found) told.add(fault);
       expect(found).toEqual([]);
-      // A story in which nothing was acknowledged has shown nothing.
+      // A test with no acknowledged submission proves nothing.
       expect(mesh.history.acknowledged().length).toBeGreaterThan(before);
     });
   };

@@ -1,5 +1,5 @@
-// Loaded into each process of a mesh, where the clock of a node is to be set while it runs: Date.now() is
-// ahead by the milliseconds that the file of that node says, in the folder that CLOCK_FOLDER names.
+// Preloaded into each process of a mesh so that tests can shift a running node's clock. Date.now() is offset by
+// the milliseconds in the node's file in CLOCK_FOLDER.
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import process from "node:process";

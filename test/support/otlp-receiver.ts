@@ -1,4 +1,4 @@
-// An OTLP receiver over HTTP: what a mesh exports to it as JSON is kept, and can be drawn as a tree.
+// An OTLP/HTTP receiver that keeps the spans that a mesh exports as JSON, and can render them as a tree.
 import { createServer, type IncomingMessage, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
@@ -12,7 +12,7 @@ export interface ReceivedSpan {
   /** Empty for a root. */
   readonly parentSpanId: string;
   readonly name: string;
-  /** As OTLP counts them: 1 internal, 2 server, 3 client, 4 producer, 5 consumer. */
+  /** The OTLP span kind: 1 internal, 2 server, 3 client, 4 producer, 5 consumer. */
   readonly kind: number;
   /** `service.instance.id` of its process. */
   readonly instance: Value;
@@ -76,7 +76,7 @@ export class OtlpReceiver {
     return receiver;
   }
 
-  /** What makes a process export to it, soon after each span has ended. */
+  /** Environment variables that make a process export spans to this receiver promptly. */
   get environment(): Readonly<Record<string, string>> {
     const { port } = this.#server.address() as AddressInfo;
     return {
@@ -86,7 +86,7 @@ export class OtlpReceiver {
     };
   }
 
-  /** The spans of a trace, by their start. */
+  /** Returns the spans of a trace, ordered by start time. */
   of(traceId: string): ReceivedSpan[] {
     return this.spans
       .filter((span) => span.traceId === traceId)
@@ -110,7 +110,7 @@ export class OtlpReceiver {
   }
 }
 
-/** A line for each span, below its parent; `line` says what is told of one. */
+/** Renders each span with `line`, indented below its parent. */
 export function drawn(
   spans: readonly ReceivedSpan[],
   line: (span: ReceivedSpan) => string,

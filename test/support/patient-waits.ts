@@ -1,6 +1,5 @@
-// Set up before every file: `vi.waitFor` and `vi.waitUntil` give up after a second by themselves, which
-// a busy machine may take for what is done in a moment elsewhere. What never comes still fails the test,
-// within its own bound.
+// Raises the default timeout of `vi.waitFor` and `vi.waitUntil` for every test file. Vitest's default of one
+// second is too short on a busy machine. A condition that never holds still fails the test.
 import { vi } from "vitest";
 
 const TIMEOUT_MS = 20_000;

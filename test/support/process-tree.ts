@@ -1,4 +1,4 @@
-// The processes that one process has started, and theirs.
+// Lists the descendants of a process.
 import { spawnSync } from "node:child_process";
 
 export interface ProcessInfo {

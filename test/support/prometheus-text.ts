@@ -1,4 +1,4 @@
-// Reads Prometheus' text format, as far as tests ask for it.
+// Parses the subset of the Prometheus text format that tests need.
 
 export interface ExportedMetric {
   readonly type: string;
@@ -7,7 +7,7 @@ export interface ExportedMetric {
 }
 
 export interface ExportedSeries {
-  /** With `_bucket`, `_sum` and `_count` as they are. */
+  /** Includes any `_bucket`, `_sum` or `_count` suffix. */
   readonly name: string;
   readonly labels: Readonly<Record<string, string>>;
   readonly value: number;
@@ -45,7 +45,7 @@ function parseSeries(line: string): ExportedSeries {
   };
 }
 
-/** The sum of a metric's series that have these labels; 0 where there are none. */
+/** Sums a metric's series that have these labels. Returns 0 if there are none. */
 export function sumOf(
   metrics: ReadonlyMap<string, ExportedMetric>,
   name: string,

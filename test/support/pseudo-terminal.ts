@@ -1,10 +1,10 @@
-// A program on a terminal of its own, and what a person would see there: `script` of util-linux gives the terminal,
-// xterm's own emulator draws it.
+// Runs a program in a pseudo-terminal and exposes its screen. util-linux `script` provides the terminal, and
+// xterm's emulator renders it.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import xterm from "@xterm/headless";
 import { waitFor } from "./wait-for.js";
 
-/** Whether there is what it takes; the `script` of other systems has other flags. */
+/** Whether util-linux `script` is available. Other versions have different flags. */
 export const hasTerminals = spawnSync("sh", ["-c", "script --version"], {
   encoding: "utf8",
 }).stdout.includes("util-linux");
@@ -18,15 +18,15 @@ export interface TerminalOptions {
 export class PseudoTerminal {
   readonly #screen: xterm.Terminal;
   readonly #child: ChildProcess;
-  /** Exit code as a shell has it: of one that a signal ended, 128 and its number. */
+  /** The exit code as a shell reports it: 128 plus the signal number if the program was killed. */
   readonly ended: Promise<number | null>;
-  /** Everything that was written to it, codes and all. */
+  /** All raw output, including escape codes. */
   bytes = "";
 
   constructor(command: readonly string[], { env, columns = 80, rows = 24 }: TerminalOptions) {
     this.#screen = new xterm.Terminal({ cols: columns, rows, allowProposedApi: true });
     const quoted = command.map((word) => `'${word.replaceAll("'", `'\\''`)}'`).join(" ");
-    // Which process to signal, and which device to resize.
+    // Prints the pid to signal and the device to resize.
     const line = `stty cols ${columns} rows ${rows}; echo "$$ on $(tty)"; exec ${quoted}`;
     this.#child = spawn("script", ["--quiet", "--return", "--command", line, "/dev/null"], {
       env: { ...env, TERM: env["TERM"] ?? "xterm-256color", SHELL: "/bin/sh" },
@@ -37,12 +37,12 @@ export class PseudoTerminal {
       this.#screen.write(text);
     });
     this.ended = new Promise((resolve) => {
-      // What was written last is on the screen by then.
+      // Resolve only after the last output is rendered.
       this.#child.once("close", (code) => this.#screen.write("", () => resolve(code)));
     });
   }
 
-  /** What is on the screen, without the blanks at its edges. */
+  /** The screen's text, without trailing whitespace. */
   get text(): string {
     const { active } = this.#screen.buffer;
     const lines = Array.from(
@@ -52,12 +52,12 @@ export class PseudoTerminal {
     return lines.join("\n").trimEnd();
   }
 
-  /** Whether a program has taken the whole screen and not given it back. */
+  /** Whether the alternate screen is active. */
   get isTakenOver(): boolean {
     return this.#screen.buffer.active.type === "alternate";
   }
 
-  /** Resolves with the screen once it shows this. */
+  /** Waits until the screen shows `what`, and returns the screen's text. */
   shows(what: string | RegExp): Promise<string> {
     return waitFor(`the terminal shows ${String(what)}`, () => {
       const { text } = this;
@@ -72,7 +72,7 @@ export class PseudoTerminal {
     this.#child.stdin?.write(keys);
   }
 
-  /** As a person does who pulls at the window. */
+  /** Resizes the terminal window. */
   async resize(columns: number, rows: number): Promise<void> {
     const { device } = await this.#place();
     this.#screen.resize(columns, rows);
@@ -94,7 +94,7 @@ export class PseudoTerminal {
     return pid === undefined ? undefined : { pid: Number(pid), device };
   }
 
-  /** Hangs up, and resolves when the program is gone: until then, a shell may write its history. */
+  /** Hangs up and waits for the program to exit, because a shell may write its history until then. */
   async close(): Promise<void> {
     if (this.#child.exitCode === null && this.#child.signalCode === null) {
       const program = this.#placeNow();

@@ -1,5 +1,4 @@
-// Builders for tests of the queue and the mesh: tasks, workers, reports, and a log whose commits the
-// test decides.
+// Fixtures for queue and mesh tests: tasks, workers, reports, and a log whose commits the test controls.
 import { expect } from "vitest";
 import type { Command, CommandBatch, OperateCommand } from "../../src/gen/mesh/v1/command.js";
 import {
@@ -17,7 +16,7 @@ import type { PendingTask } from "../../src/queue/task/pending-task.js";
 import { taskSequence } from "../../src/queue/state/committed-entry.js";
 import { decodeBatch } from "../../src/queue/state/entry-codec.js";
 
-/** The clock of tests that name none. */
+/** The default current time in tests. */
 export const NOW_MS = 1_750_000_000_000;
 
 export const BACKOFF: Backoff = {
@@ -195,10 +194,10 @@ interface Proposed {
   readonly reject: (error: Error) => void;
 }
 
-/** Takes proposals in order; the test says when each is committed, lost or refused. */
+/** A log that accepts proposals in order. The test decides whether each is committed, lost or rejected. */
 export class ManualLog implements CommandLog {
   readonly proposed: Proposed[] = [];
-  /** Set to have the next proposals refused. */
+  /** If set, proposals are rejected with this reason. */
   refusal: string | undefined;
   isWritable = true;
   #next: number;
@@ -217,7 +216,7 @@ export class ManualLog implements CommandLog {
 
   propose(data: Uint8Array, made: CommandBatch): LogProposal {
     const batch = decodeBatch(data);
-    // The leader applies what it made, the others what they decode.
+    // The leader applies the original batch and followers the decoded one, so the two must be equal.
     expect(made).toEqual(batch);
     if (this.refusal !== undefined) return { kind: "refused", reason: this.refusal };
     const index = this.#next;
@@ -228,18 +227,18 @@ export class ManualLog implements CommandLog {
     return { kind: "accepted", index, committed };
   }
 
-  /** The oldest proposal that is still open. */
+  /** Removes and returns the oldest pending proposal. */
   take(): Proposed | undefined {
     return this.proposed.shift();
   }
 
-  /** Every open proposal is lost, as when leadership is. */
+  /** Fails every pending proposal, as a loss of leadership does. */
   loseAll(): void {
     for (const { reject } of this.proposed.splice(0)) reject(new Error("leadership was lost"));
   }
 }
 
-/** An operation that nothing else has, unless it is asked for twice. */
+/** Builds an operation. Two calls with the same id describe the same operation. */
 export function operation(id: string, expiresAtMs = NOW_MS + 60_000): Operation {
   return { id, expiresAtMs, fingerprint: "" };
 }
@@ -250,14 +249,14 @@ export function cancellation(taskId: string, id = `cancel ${taskId}`): OperateCo
   return { operation: operation(id), command, note: Buffer.alloc(0) };
 }
 
-/** Lets the event loop turn, so that whatever would still happen has happened. */
+/** Yields to the event loop a few times, so that pending callbacks run. */
 export async function turns(count = 4): Promise<void> {
   for (let turn = 0; turn < count; turn += 1) {
     await new Promise<void>((resolve) => setImmediate(resolve));
   }
 }
 
-/** How a promise stands after the event loop has turned. */
+/** Returns a promise's state after a few event loop turns. */
 export async function stateOf(promise: Promise<unknown>): Promise<"open" | "kept" | "broken"> {
   let state: "open" | "kept" | "broken" = "open";
   promise.then(

@@ -1,5 +1,5 @@
-// One core, A of a cluster of three, with a disk of its own and no network: a test gives it messages and
-// looks at what it answers.
+// Runs one core, A, of a three-server cluster, with a disk but no network. Tests deliver messages to it and
+// inspect its responses.
 import { logIndex, nodeId, RaftCore, term } from "../../src/raft/core/index.js";
 import { membershipOf } from "./raft-scenario-cluster.js";
 import { ScenarioDisk } from "./raft-scenario-disk.js";
@@ -12,7 +12,7 @@ export interface Server {
   readonly disk: ScenarioDisk;
 }
 
-/** A, with a log of these terms on its disk. */
+/** Starts A with a log of the given terms. */
 export function start(
   terms: readonly number[],
   currentTerm: number,
@@ -32,14 +32,14 @@ export function start(
   return { core, disk };
 }
 
-/** Does all work there is; returns the messages that left. */
+/** Processes all Ready batches and returns the messages sent. */
 export function work(server: Server): readonly Message[] {
   const messages: Message[] = [];
   while (server.core.hasReady()) messages.push(...done(server, server.core.ready()));
   return messages;
 }
 
-/** Does the work of one batch; returns the messages that left. */
+/** Processes one Ready batch and returns the messages sent. */
 export function done({ core, disk }: Server, ready: Ready): readonly Message[] {
   const { messages, write, committed } = ready;
   if (write !== undefined) {
@@ -51,7 +51,7 @@ export function done({ core, disk }: Server, ready: Ready): readonly Message[] {
   return [...messages, ...(write?.messagesAfter ?? [])];
 }
 
-/** A is elected in the term after its own, with the votes of B. */
+/** Elects A in the next term with B's votes. */
 export function elect(server: Server): void {
   const { core } = server;
   core.campaign();
@@ -64,7 +64,7 @@ export function elect(server: Server): void {
   }
 }
 
-/** A command. */
+/** Builds a command entry. */
 export function entry(index: number, entryTerm: number): Entry {
   const data = new TextEncoder().encode(`${entryTerm}.${index}`);
   return { index: logIndex(index), term: term(entryTerm), kind: "command", data };

@@ -1,4 +1,4 @@
-// A cluster of cores that a scenario drives step by step: nothing moves unless told to.
+// A cluster of cores that advances only when a scenario steps it.
 import { emptyMembership, logIndex, RaftCore } from "../../src/raft/core/index.js";
 import { formatMessage, formatReady } from "./raft-scenario-format.js";
 import { ScenarioDisk } from "./raft-scenario-disk.js";
@@ -40,11 +40,11 @@ interface ScenarioNode {
   /** Survives crashes: the state machine is on disk. */
   applied: LogIndex;
   core: RaftCore | undefined;
-  /** Handed out, not yet done. */
+  /** Writes that were issued and have not completed. */
   writes: Write[];
 }
 
-/** Rounds after which a scenario that never comes to rest is stopped. */
+/** Maximum number of rounds before a cluster that never becomes idle is an error. */
 const MAX_ROUNDS = 200;
 
 export class ScenarioCluster {
@@ -100,7 +100,7 @@ export class ScenarioCluster {
     return this.#node(id).core !== undefined;
   }
 
-  /** Writes that are not done are lost, in whole. */
+  /** Incomplete writes are lost entirely. */
   crash(id: NodeId): void {
     const node = this.#node(id);
     node.core = undefined;
@@ -112,7 +112,7 @@ export class ScenarioCluster {
     node.writes = [];
     const snapshotIndex = node.disk.snapshot()?.index ?? logIndex(0);
     node.applied = logIndex(Math.max(node.applied, snapshotIndex));
-    // Timeouts that differ, and that a reader can reckon with: electionTicks + the number of the node.
+    // Gives each node a distinct, predictable timeout: electionTicks plus its number.
     const { electionTicks = 10 } = node.options;
     const random = () => (Number(id) % electionTicks) / electionTicks;
     node.core = new RaftCore({
@@ -126,7 +126,10 @@ export class ScenarioCluster {
     });
   }
 
-  /** Takes one batch: sends, queues the write, applies. Does the write too unless `holdWrite`. */
+  /**
+   * Processes one batch: sends its messages, queues its write and applies its entries. Also completes the write
+   * unless `holdWrite` is set.
+   */
   ready(id: NodeId, holdWrite: boolean): boolean {
     const core = this.core(id);
     if (!core.hasReady()) return false;
@@ -167,7 +170,7 @@ export class ScenarioCluster {
     if (!isCut) this.#network.push(message);
   }
 
-  /** Delivers what is on its way and chosen; messages to a crashed server are lost. */
+  /** Delivers the chosen in-flight messages. Messages to a crashed server are lost. */
   deliver(isChosen: (message: Message) => boolean, keepCopies = false): number {
     const chosen = this.#network.filter(isChosen);
     if (!keepCopies) this.#network = this.#network.filter((message) => !isChosen(message));
@@ -196,7 +199,7 @@ export class ScenarioCluster {
     this.#cut.clear();
   }
 
-  /** Works and delivers until nothing moves among the given servers. */
+  /** Processes batches and delivers messages until the given servers are idle. */
   stabilize(ids: readonly NodeId[]): void {
     const among = new Set(ids);
     for (let round = 0; round < MAX_ROUNDS; round += 1) {
@@ -212,7 +215,7 @@ export class ScenarioCluster {
     throw new Error("the cluster does not come to rest");
   }
 
-  /** Snapshot of what is applied, and the log before it dropped. */
+  /** Takes a snapshot at the applied index and compacts the log up to it. */
   compact(id: NodeId, sizeBytes: number): LogIndex {
     const { applied, disk } = this.#node(id);
     const membership = this.core(id).membershipAt(applied);

@@ -1,4 +1,4 @@
-// The commands of scenario files. Each is a word, then servers by number, then options as name=value.
+// Implements the commands of scenario files. Each is a name, then server numbers, then name=value options.
 import { nodeId, term } from "../../src/raft/core/index.js";
 import { formatEntries, formatStatus } from "./raft-scenario-format.js";
 import { membershipOf } from "./raft-scenario-cluster.js";
@@ -18,7 +18,7 @@ interface Arguments {
 
 type Command = (cluster: ScenarioCluster, args: Arguments) => void;
 
-/** Runs one line; what happens is in the cluster's trace. */
+/** Runs one command line. Its output goes to the cluster's trace. */
 export function runCommand(cluster: ScenarioCluster, line: string): void {
   const [name = "", ...rest] = line.split(" ").filter((word) => word !== "");
   const command = commands[name];
@@ -44,11 +44,11 @@ const commands: Readonly<Record<string, Command>> = {
       cluster.addNode(id, membershipOf(voters, learners), coreOptions(options));
     }
   },
-  /** add-empty-node 4: a server that knows nobody. */
+  /** add-empty-node 4: adds a server with no configuration. */
   "add-empty-node": (cluster, { words, options }) => {
     for (const id of words) cluster.addEmptyNode(nodeId(id), coreOptions(options));
   },
-  /** set-log 2 terms=1,1,4 term=4 [vote=3]: its disk, then a restart. */
+  /** set-log 2 terms=1,1,4 term=4 [vote=3]: sets the server's disk and restarts it. */
   "set-log": (cluster, { words, options }) => {
     const id = first(words);
     const terms = list(options.get("terms")).map((each) => term(Number(each)));
@@ -68,16 +68,16 @@ const commands: Readonly<Record<string, Command>> = {
     for (let count = 0; count < Number(words[1] ?? 1); count += 1)
       cluster.core(first(words)).tick();
   },
-  /** late-tick 1 4: one call for four units of time. */
+  /** late-tick 1 4: one tick call that covers four ticks. */
   "late-tick": (cluster, { words }) => cluster.core(first(words)).tick(Number(words[1])),
-  /** tick-all 10: as much time for everyone, all work done at each tick. */
+  /** tick-all 10: ticks every server, and stabilizes the cluster after each tick. */
   "tick-all": (cluster, { words }) => {
     for (let count = 0; count < Number(words[0] ?? 1); count += 1) {
       for (const id of cluster.ids()) if (cluster.isUp(id)) cluster.core(id).tick();
       cluster.stabilize(cluster.ids());
     }
   },
-  /** The same, and only what it comes to is printed. */
+  /** Like tick-all, but prints only the final status. */
   "pass-time": (cluster, { words }) => {
     for (let count = 0; count < Number(words[0] ?? 1); count += 1) {
       for (const id of cluster.ids()) if (cluster.isUp(id)) cluster.core(id).tick();
@@ -91,26 +91,29 @@ const commands: Readonly<Record<string, Command>> = {
     const data = words.slice(1).map((word) => new TextEncoder().encode(word));
     sayResult(cluster, cluster.core(first(words)).propose(data));
   },
-  /** ready 1: takes one batch and leaves its write under way. */
+  /** ready 1: processes one batch and leaves its write in flight. */
   ready: (cluster, { words }) => void cluster.ready(first(words), true),
-  /** persist 1: the oldest write is done. */
+  /** persist 1: completes the oldest write. */
   persist: (cluster, { words }) => {
     if (!cluster.persist(first(words))) throw new Error("no write is under way");
   },
-  /** process 1: takes all batches and does their writes. */
+  /** process 1: processes all batches and completes their writes. */
   process: (cluster, { words }) => {
     cluster.stabilize([first(words)]);
   },
-  /** deliver [from=1] [to=2] [kind=heartbeat] [skip=1]: what is on its way now, but for the oldest. */
+  /**
+   * deliver [from=1] [to=2] [kind=heartbeat] [skip=1]: delivers matching in-flight messages, except the oldest
+   * `skip`.
+   */
   deliver: (cluster, { options }) => void cluster.deliver(choice(options)),
-  /** The same, and a copy stays on its way. */
+  /** Like deliver, but leaves a copy in flight. */
   "deliver-copy": (cluster, { options }) => void cluster.deliver(choice(options), true),
   drop: (cluster, { options }) => cluster.drop(choice(options)),
-  /** stabilize [1 2]: until nothing moves among them. */
+  /** stabilize [1 2]: runs the servers until they are idle. */
   stabilize: (cluster, { words }) => {
     cluster.stabilize(words.length > 0 ? words.map(nodeId) : cluster.ids());
   },
-  /** The same, and only what it comes to is printed. */
+  /** Like stabilize, but prints only the final status. */
   settle: (cluster, { words }) => {
     cluster.stabilize(words.length > 0 ? words.map(nodeId) : cluster.ids());
     cluster.takeTrace();
@@ -150,9 +153,9 @@ const commands: Readonly<Record<string, Command>> = {
     }
     sayResult(cluster, cluster.core(first(words)).proposeMembership(changes));
   },
-  /** read 1 77: asks for a read index under that number. */
+  /** read 1 77: requests a read index with request id 77. */
   read: (cluster, { words }) => cluster.core(first(words)).readIndex(Number(words[1])),
-  /** compact 1 [size=100]: a snapshot of what is applied. */
+  /** compact 1 [size=100]: takes a snapshot at the applied index. */
   compact: (cluster, { words, options }) => {
     const index = cluster.compact(first(words), Number(options.get("size") ?? 100));
     cluster.say(`snapshot at ${index}`);
@@ -161,11 +164,11 @@ const commands: Readonly<Record<string, Command>> = {
   "corrupt-snapshot": (cluster, { words }) => {
     cluster.disk(first(words)).corruptNextSnapshot = true;
   },
-  /** unreachable 1 2: the transport of 1 lost what was on its way to 2. */
+  /** unreachable 1 2: the transport of 1 lost its in-flight messages to 2. */
   unreachable: (cluster, { words }) => {
     cluster.core(first(words)).reportUnreachable(first(words.slice(1)));
   },
-  /** gone 2 1: the transport of 2 finds nobody at the address of 1. */
+  /** gone 2 1: the transport of 2 reports that 1 has exited. */
   gone: (cluster, { words }) => cluster.core(first(words)).reportGone(first(words.slice(1))),
   priority: (cluster, { words }) => {
     cluster.core(first(words)).setLeadershipPriority(Number(words[1]));
@@ -173,7 +176,7 @@ const commands: Readonly<Record<string, Command>> = {
   status: (cluster, { words }) => {
     printStatus(cluster, words.length > 0 ? words.map(nodeId) : cluster.ids());
   },
-  /** log 1 2: what is on their disks. */
+  /** log 1 2: prints the contents of their disks. */
   log: (cluster, { words }) => {
     for (const id of words.length > 0 ? words.map(nodeId) : cluster.ids()) {
       const { term: current, vote } = cluster.disk(id).hardState;

@@ -1,4 +1,4 @@
-// The disk of one server in a scenario: what writes have put on it, in memory, as the core reads it.
+// An in-memory disk for one server in a scenario.
 import { logIndex, term } from "../../src/raft/core/index.js";
 import type {
   Entry,
@@ -17,7 +17,7 @@ export class ScenarioDisk implements LogReader {
   #entries: Entry[] = [];
   #snapshot: { readonly meta: SnapshotMeta; readonly data: Uint8Array } | undefined;
   #partial: Uint8Array[] = [];
-  /** Makes the next snapshot that is received whole fail its check. */
+  /** Makes the next fully received snapshot fail its check. */
   corruptNextSnapshot = false;
 
   firstIndex(): LogIndex {
@@ -46,7 +46,7 @@ export class ScenarioDisk implements LogReader {
     return this.#snapshot.data.subarray(offset, offset + maxBytes);
   }
 
-  /** Carries a write out. False where it ended a snapshot that is corrupt. */
+  /** Applies a write. Returns false if it completed a corrupt snapshot. */
   write({ hardState, entries, snapshotChunk }: Write): boolean {
     if (hardState !== undefined) this.hardState = hardState;
     const first = entries[0];
@@ -78,7 +78,7 @@ export class ScenarioDisk implements LogReader {
     this.#snapshot = { meta, data: new Uint8Array(sizeBytes) };
   }
 
-  /** Puts a log of the given terms there, as in the figures of the dissertation. */
+  /** Replaces the log with entries of the given terms, as in the dissertation's figures. */
   prepare(terms: readonly Term[], currentTerm: Term, vote: NodeId | undefined): void {
     this.#entries = terms.map((entryTerm, position) => ({
       index: logIndex(position + 1),

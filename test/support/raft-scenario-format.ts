@@ -1,4 +1,4 @@
-// How scenarios print what happens: one short line for each message, entry and state.
+// Formats messages, entries and states as the short lines that scenarios print.
 import { decodeMembership } from "../../src/raft/core/index.js";
 import type {
   CatchUpResponse,
@@ -101,7 +101,7 @@ export function formatMembership(membership: Membership): string {
   return parts.join(" ");
 }
 
-/** What a batch asks for; messages are printed where they are sent. */
+/** Formats a batch, except its messages, which are printed when they are sent. */
 export function formatReady(ready: Ready): readonly string[] {
   const lines: string[] = [];
   if (ready.softState !== undefined) {

@@ -1,6 +1,6 @@
-// Runs a scenario file: commands, each followed by "----" and what it is expected to print, in the
-// manner of etcd's data-driven tests. `UPDATE_SCENARIOS=1` writes down what is printed instead; read
-// it before you keep it.
+// Runs a scenario file in the style of etcd's data-driven tests. Each command is followed by "----" and its
+// expected output. `UPDATE_SCENARIOS=1` rewrites the file with the actual output, which you should review
+// before committing.
 import { readFileSync, writeFileSync } from "node:fs";
 import { runCommand } from "./raft-scenario-commands.js";
 import { ScenarioCluster } from "./raft-scenario-cluster.js";
@@ -19,7 +19,7 @@ export interface ScenarioOutcome {
   readonly actual: string;
 }
 
-/** Both are the whole file, so that a difference shows in its place in the story. */
+/** Returns both versions as whole files, so that a diff shows each difference in context. */
 export function runScenario(path: string): ScenarioOutcome {
   const expected = readFileSync(path, "utf8");
   const cluster = new ScenarioCluster();

@@ -1,4 +1,4 @@
-// An external worker that says whatever a test has it say: the protocol without the library.
+// An external worker that uses the protocol directly, so that a test can send any message.
 import { type ClientDuplexStream, credentials, Metadata, type ServiceError } from "@grpc/grpc-js";
 import type { FromWorker, ToWorker } from "../../src/contract/worker-protocol.js";
 import {
@@ -20,8 +20,8 @@ export class RawWorker {
   #beat: NodeJS.Timeout | undefined;
 
   /**
-   * @param onTask what it does with each task
-   * @param token that it shows; default none
+   * @param onTask called for each assigned task
+   * @param token the bearer token to send, if any
    */
   constructor(
     address: string,
@@ -46,7 +46,7 @@ export class RawWorker {
     this.say({ $case: "hello", value: { ...value, slots: hello.slots ?? 4 } });
   }
 
-  /** Asks for leases from now on. */
+  /** Starts sending keepalives. */
   live(): void {
     let sequence = 0;
     this.#beat = setInterval(() => {

@@ -1,5 +1,5 @@
-// Two servers of Redis, one the primary and one its replica, and three sentinels that make the replica
-// the primary when the other is gone. One that comes back they make the replica of the new primary.
+// Runs a Redis primary, a replica and three sentinels. The sentinels promote the replica if the primary fails,
+// and make a returning server a replica of the new primary.
 import { RedisServer, type RedisServerOptions } from "./redis-server.js";
 import { waitFor } from "./wait-for.js";
 
@@ -9,14 +9,14 @@ const QUORUM = 2;
 const DOWN_AFTER_MS = 500;
 const FAILOVER_TIMEOUT_MS = 5_000;
 /**
- * How often sentinels look at servers and tell one another: seconds of their own accord. A primary that
- * comes back takes itself for one for four times the last of them.
+ * Shortens the sentinels' polling and gossip periods, which default to seconds. A returning primary keeps its
+ * role for four times the last period.
  */
 const PERIODS = ["INFO-PERIOD", 500, "PING-PERIOD", 200, "PUBLISH-PERIOD", 500] as const;
-/** A sentinel that had to stand still for 2 s judges nothing for 30 s. */
+/** A sentinel that stalls for 2 s makes no decisions for 30 s. */
 const WHOLE_MS = 120_000;
 
-/** What its servers have, beside what depends on the password. */
+/** Server arguments that do not depend on the password. */
 const SERVER_ARGS = ["--repl-diskless-sync-delay", "0"];
 
 export type RedisGroupOptions = Pick<RedisServerOptions, "password" | "tls">;
@@ -25,9 +25,9 @@ export class RedisGroup {
   readonly #sentinels: readonly RedisServer[];
   readonly #options: RedisGroupOptions;
   private constructor(
-    /** The first primary. */
+    /** The initial primary. */
     readonly first: RedisServer,
-    /** The first replica. */
+    /** The initial replica. */
     readonly second: RedisServer,
     sentinels: readonly RedisServer[],
     options: RedisGroupOptions,
@@ -46,7 +46,7 @@ export class RedisGroup {
       RedisServer.start(server),
       RedisServer.start(server),
     ]);
-    // Not by an argument: started again it would be the replica of what may be its own by then.
+    // Not a startup argument, because after a restart the server could become a replica of its own replica.
     await second.ask((client) => client.replicaof("127.0.0.1", first.port));
     const sentinel = [
       `sentinel monitor ${NAME} 127.0.0.1 ${first.port} ${QUORUM}`,
@@ -68,7 +68,7 @@ export class RedisGroup {
     return group;
   }
 
-  /** Section `redis` of the configuration. */
+  /** The `redis` section of the configuration. */
   get settings(): Readonly<Record<string, unknown>> {
     const sentinels = this.#sentinels.map(({ port }) => `127.0.0.1:${port}`);
     const { password, tls } = this.#options;
@@ -81,7 +81,7 @@ export class RedisGroup {
     };
   }
 
-  /** The server that all sentinels take for the primary. */
+  /** Returns the primary once all sentinels agree on it. */
   async primary(): Promise<RedisServer> {
     return waitFor("the sentinels agree on a primary", async () => {
       const [port, ...others] = await Promise.all(this.#sentinels.map((one) => primaryBy(one)));
@@ -94,14 +94,14 @@ export class RedisGroup {
     return server === this.first ? this.second : this.first;
   }
 
-  /** The primary's writes reach the replica no more; it stands still where it is, until it is thawed. */
+  /** Disconnects the replica from the primary and freezes it until it is thawed. */
   async detachReplica(): Promise<void> {
     const primary = await this.primary();
     this.otherThan(primary).freeze();
     await primary.ask((client) => client.call("CLIENT", "KILL", "TYPE", "replica"));
   }
 
-  /** Asks a sentinel to make the replica the primary, though the primary lives. */
+  /** Forces a failover while the primary is alive. */
   async promote(): Promise<void> {
     const [sentinel] = this.#sentinels;
     await sentinel?.ask((client) => client.call("SENTINEL", "FAILOVER", NAME));
@@ -121,13 +121,16 @@ export class RedisGroup {
     );
   }
 
-  /** How often a replica was made the primary, by whatever reason. */
+  /** Returns the number of failovers, whatever their cause. */
   async promotions(): Promise<number> {
     const known = await Promise.all(this.#sentinels.map((one) => knownBy(one)));
     return Math.max(...known.map(({ epoch }) => epoch));
   }
 
-  /** Waits until one is the primary, the other its replica, and every sentinel knows that and the others. */
+  /**
+   * Waits until the group has a primary and a connected replica, and every sentinel knows both and the other
+   * sentinels.
+   */
   async whole(): Promise<void> {
     await waitFor(
       "the group is whole",
@@ -151,7 +154,7 @@ export class RedisGroup {
   }
 }
 
-/** An older server knows no such command: then all takes some seconds longer. */
+/** Older servers lack SENTINEL DEBUG, in which case everything takes a few seconds longer. */
 async function hurry(sentinel: RedisServer): Promise<void> {
   await sentinel
     .ask((client) => client.call("SENTINEL", "DEBUG", ...PERIODS))
@@ -169,8 +172,8 @@ async function knownBy(sentinel: RedisServer) {
   return {
     sentinels: Number(fields.get("num-other-sentinels")),
     epoch: Number(fields.get("config-epoch")),
-    // What it takes a server for, and what the server has told it last: a sentinel that has yet to hear
-    // of a replica that it is one tells it so again, be it the primary by then.
+    // Each server's role according to the sentinel, and as the server last reported it. A sentinel that has not
+    // seen a replica confirm its role reconfigures it, even if it has since become the primary.
     roles: [fields, ...(replicas as unknown[]).map(fieldsOf)].map(
       (one) => `${one.get("flags")}/${one.get("role-reported")}`,
     ),

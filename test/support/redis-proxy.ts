@@ -1,5 +1,5 @@
-// Stands between a mesh and its Redis, and breaks connections at the worst of moments: a script was
-// sent and done, and its answer is on its way.
+// A proxy between a mesh and Redis that breaks the connection after a script has run but before its response
+// arrives.
 import { once } from "node:events";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import type { RedisServer } from "./redis-server.js";
@@ -9,7 +9,7 @@ const SCRIPT = /EVAL(SHA)?\r\n/;
 export class RedisProxy {
   readonly #server: Server;
   readonly #redis: RedisServer;
-  /** Answers that were lost so far. */
+  /** Number of responses dropped so far. */
   lost = 0;
   #toLose = 0;
   readonly #sockets = new Set<Socket>();
@@ -34,7 +34,7 @@ export class RedisProxy {
     return `redis://127.0.0.1:${address.port}`;
   }
 
-  /** The next scripts are done, and the connection breaks in place of their answer. */
+  /** Lets the next `count` scripts run, but breaks the connection instead of responding. */
   loseResponses(count: number): void {
     this.#toLose += count;
   }

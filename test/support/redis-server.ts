@@ -1,4 +1,4 @@
-// A private redis-server for tests: free port, folder of its own, gone when stopped.
+// Runs a private redis-server for tests, on a free port and in a temporary folder.
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { accessSync, constants, readFileSync } from "node:fs";
@@ -14,24 +14,24 @@ import { waitFor } from "./wait-for.js";
 const START_TIMEOUT_MS = 10_000;
 const POLL_MS = 20;
 
-/** For a restart that takes a while, in which it says that it is loading: a millisecond a key. */
+/** Arguments for a slow restart, during which Redis reports that it is loading. Each key takes 1 ms. */
 export const SLOW_LOADING = [
   ...["--key-load-delay", "1000"],
   ...["--loading-process-events-interval-bytes", "1024"],
 ] as const;
 
 export interface RedisServerOptions {
-  /** Append-only file, fsynced always: `kill` then loses nothing. Without it a restart is empty. */
+  /** Uses an append-only file with fsync always, so that `kill` loses nothing. Otherwise a restart is empty. */
   readonly appendOnly?: boolean;
   /** Further settings, as command line arguments. */
   readonly args?: readonly string[];
   /** Extra environment variables. */
   readonly env?: NodeJS.ProcessEnv;
-  /** That its clients must give; `changePassword` gives it another. */
+  /** The password that clients need. `changePassword` replaces it. */
   readonly password?: string;
-  /** Watches a group in place of holding data: its configuration. */
+  /** Runs as a sentinel with these configuration lines. */
   readonly sentinel?: readonly string[];
-  /** It speaks TLS alone, with these, and asks whoever connects for a certificate of the same CA. */
+  /** Accepts only TLS with these files, and requires client certificates from the same CA. */
   readonly tls?: CertificateFiles;
 }
 
@@ -59,7 +59,7 @@ export class RedisServer {
         return server;
       } catch (error) {
         await server.#end("SIGKILL");
-        // Else another process has taken the port since it was looked for.
+        // If another process took the port in the meantime, try a different one.
         if (await isFree(server.port)) throw error;
       }
     }
@@ -74,19 +74,19 @@ export class RedisServer {
     return this.#child.pid;
   }
 
-  /** Ends the process gently and removes its folder. */
+  /** Kills the process and removes its folder. */
   async stop(): Promise<void> {
     // Redis can ignore SIGTERM, for example while a replica writes its first append-only file.
     await this.#end("SIGKILL");
     await rm(this.#folder, { recursive: true, force: true, maxRetries: 5 });
   }
 
-  /** Ends the process at once, as a crash would; `restart` brings it back. */
+  /** Kills the process to simulate a crash. `restart` starts it again. */
   async kill(): Promise<void> {
     await this.#end("SIGKILL");
   }
 
-  /** Stops all its threads where they are: sockets stay open, nothing answers. */
+  /** Suspends the process. Its sockets stay open, but it does not respond. */
   freeze(): void {
     this.#child?.kill("SIGSTOP");
   }
@@ -96,15 +96,15 @@ export class RedisServer {
   }
 
   /**
-   * Ends it if it runs, and starts it on the same port and folder.
-   * @param args further settings, for this time
+   * Stops the server if it is running, and starts it on the same port and folder.
+   * @param args extra settings for this run only
    */
   async restart(args: readonly string[] = []): Promise<void> {
     await this.#end("SIGTERM");
     await this.#run(args);
   }
 
-  /** Has it write down all that it holds, as it is, and tells the folder. */
+  /** Saves an uncompressed RDB file and returns its folder. */
   async saved(): Promise<string> {
     await this.ask(async (client) => {
       await client.config("SET", "rdbcompression", "no");
@@ -113,7 +113,7 @@ export class RedisServer {
     return this.#folder;
   }
 
-  /** Ends it at once, removes what it has on disk, and starts it on the same port: an empty one. */
+  /** Kills the server, deletes its files and starts it empty on the same port. */
   async loseAll(): Promise<void> {
     await this.kill();
     for (const name of await readdir(this.#folder)) {
@@ -122,7 +122,7 @@ export class RedisServer {
     await this.#run();
   }
 
-  /** Removes all data, and the scripts that it knows. */
+  /** Removes all data and cached scripts. */
   async flush(): Promise<void> {
     await this.ask(async (client) => {
       await client.flushall();
@@ -130,7 +130,7 @@ export class RedisServer {
     });
   }
 
-  /** On a connection of its own. */
+  /** Runs `question` on a new connection. */
   async ask<T>(question: (client: Redis) => Promise<T>): Promise<T> {
     const password = this.#password === "" ? {} : { password: this.#password };
     const client = new Redis(this.url, { ...this.#tls, ...password, enableReadyCheck: false });
@@ -142,7 +142,7 @@ export class RedisServer {
     }
   }
 
-  /** Writes its append-only file anew, in the form whose loading can be slowed down. */
+  /** Rewrites the append-only file into the format that SLOW_LOADING can delay. */
   async compact(): Promise<void> {
     await this.ask(async (client) => {
       await client.bgrewriteaof();
@@ -153,7 +153,7 @@ export class RedisServer {
     });
   }
 
-  /** Sets something while it runs. */
+  /** Changes a setting at run time. */
   async set(setting: string, value: string | number): Promise<void> {
     await this.ask((client) => client.config("SET", setting, value));
   }
@@ -171,14 +171,14 @@ export class RedisServer {
     const child = spawn(redisBinary(), args, { stdio: "ignore", env });
     this.#child = child;
     await answering(this.url, this.#tls, child);
-    // A server of another test that runs beside would answer in the place of this one.
+    // The response could have come from a concurrent test's server on the same port.
     const info = await this.ask((client) => client.info("server"));
     if (!info.includes(`process_id:${child.pid}\r`)) {
       throw new Error(`another redis-server listens on port ${this.port}`);
     }
   }
 
-  /** From now on, for those that connect; who is connected is thrown out. */
+  /** Changes the password and disconnects all clients. */
   async changePassword(password: string): Promise<void> {
     await this.set("requirepass", password);
     this.#password = password;
@@ -198,7 +198,7 @@ export class RedisServer {
     ];
   }
 
-  /** What its clients need. */
+  /** TLS options for clients. */
   get #tls(): ClientOptions {
     const { tls } = this.#options;
     if (tls === undefined) return {};
@@ -213,7 +213,7 @@ export class RedisServer {
       const file = appendOnly ? ["yes", "--appendfsync", "always"] : ["no"];
       return ["--save", "", "--appendonly", ...file, ...secret];
     }
-    // It writes down there what it learns.
+    // A sentinel writes its state to this file.
     const config = join(this.#folder, "sentinel.conf");
     await writeFile(config, `${sentinel.join("\n")}\n`);
     return [config, "--sentinel"];
@@ -277,7 +277,7 @@ async function answering(url: string, tls: ClientOptions, child: ChildProcess): 
     client.once("end", () => clearTimeout(timer));
   });
   try {
-    // Something answers, be it that it loads its data or wants a password.
+    // Any reply counts, including a loading or authentication error.
     await Promise.race([client.ping().catch(ignoreReply), failed]);
   } finally {
     failed.catch(() => undefined);

@@ -1,18 +1,18 @@
-// Where a server of Redis stands: its part in a group, and how far it reflects a mesh's log.
+// Reads a Redis server's replication role and the log index that it has applied.
 import { parseApplied } from "../../src/queue/redis/apply/applied-value.js";
 import { RedisKeys } from "../../src/queue/redis/keys.js";
 import type { RedisServer } from "./redis-server.js";
 
 export interface RedisStanding {
-  /** "master" or "slave", as it takes itself. */
+  /** "master" or "slave", as the server reports it. */
   readonly role: string;
-  /** Whether a replica follows its primary: "connected", or what it does instead. */
+  /** A replica's link state, which is "connected" while it follows its primary. */
   readonly link: string;
-  /** Index of the last entry that it reflects; 0 where it has none. */
+  /** Index of the last applied entry, or 0. */
   readonly appliedIndex: number;
 }
 
-/** All of one moment. */
+/** Reads all fields atomically. */
 export async function standingOf(redis: RedisServer, mesh: string): Promise<RedisStanding> {
   const { applied } = new RedisKeys(mesh);
   const [role, value] =

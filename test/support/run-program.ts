@@ -1,4 +1,4 @@
-// Runs a program that a machine may have or not, and keeps all that it says.
+// Runs a program that may not be installed, and captures all its output.
 import { spawn } from "node:child_process";
 import { plainEnvironment } from "../cli/built-cli.js";
 
@@ -7,7 +7,10 @@ export interface ProgramResult {
   readonly output: string;
 }
 
-/** Not ok, too, where there is no such program. @param input what it reads on standard input */
+/**
+ * `ok` is also false if the program does not exist.
+ * @param input the program's standard input
+ */
 export function runProgram(
   program: string,
   args: readonly string[],
@@ -22,7 +25,7 @@ export function runProgram(
     child.on("close", (code) => {
       resolve({ ok: code === 0, output: Buffer.concat(chunks).toString("utf8") });
     });
-    // It may end before it has read all.
+    // It may exit before it has read all input.
     child.stdin.on("error", () => undefined);
     child.stdin.end(input);
   });

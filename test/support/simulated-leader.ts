@@ -1,5 +1,5 @@
-// A leader's leader over a simulated log and Redis: entries are committed when the test says so, and a
-// second state, always whole, tells what the log means.
+// Runs a QueueLeader over a simulated log and Redis. The test decides when entries commit, and a separate model
+// that never fails provides the expected state.
 import { expect, vi } from "vitest";
 import { type Command, CommandBatch, type OperateCommand } from "../../src/gen/mesh/v1/command.js";
 import type { Operation } from "../../src/gen/mesh/v1/operation.js";
@@ -62,7 +62,7 @@ export class SimulatedLeader {
   readonly calls: { kind: NonNullable<Command["kind"]>; asked: Operation }[] = [];
   /** Task ids, once for each time that they were prefetched. */
   readonly prefetched: string[] = [];
-  /** What must never happen, as it happened. */
+  /** Invariant violations, in order of occurrence. */
   readonly wrong: string[] = [];
   readonly nodes = new Map<
     string,
@@ -78,7 +78,7 @@ export class SimulatedLeader {
     tell: () => undefined,
   });
   #lastStampMs = 0;
-  /** How far real time is ahead of what the leader's own clock would show, were it right. */
+  /** Total offset that the test has applied to the leader's wall clock. */
   #setByMs = 0;
   leader: QueueLeader;
   #log: ManualLog;
@@ -91,7 +91,7 @@ export class SimulatedLeader {
   settings: Partial<LeaderSettings> = {};
   /** The mesh version. */
   version = SPOKEN_VERSION;
-  /** What workers believe of their leases: by worker, and by attempt. */
+  /** Lease expiry times as workers see them, by worker and by attempt. */
   readonly #leaseEndMs = new Map<string, number>();
   readonly #ownedUntilMs = new Map<string, number>();
 
@@ -100,7 +100,7 @@ export class SimulatedLeader {
     this.leader = this.#elect();
   }
 
-  /** Calls that have not been answered. */
+  /** Number of calls without a response. */
   get openCalls(): number {
     return this.#open;
   }
@@ -148,7 +148,7 @@ export class SimulatedLeader {
     );
   }
 
-  /** Resolves with what came of it, however often it was sent. */
+  /** Resolves with the operation's outcome, however often it was sent. */
   operate(kind: NonNullable<Command["kind"]>, asked = this.newOperation()): Promise<Operated> {
     this.calls.push({ kind, asked });
     const operated = this.leader.operations.run(asked, kind);
@@ -156,7 +156,7 @@ export class SimulatedLeader {
     return operated;
   }
 
-  /** A copy of an earlier call comes, as out of the socket of a process that was frozen. */
+  /** Delivers a late duplicate of an earlier call, as from the socket of a frozen process. */
   operateAgain(at: number): void {
     const call = this.calls[at % Math.max(1, this.calls.length)];
     if (call !== undefined) this.operate(call.kind, call.asked).catch(ignored);
@@ -179,7 +179,7 @@ export class SimulatedLeader {
     this.#follow(this.leader.queues.pause(this.newOperation(), queue, paused));
   }
 
-  /** Log time as its leader has it. */
+  /** The leader's current log time. */
   get logNowMs(): number {
     return this.#logClock.now();
   }
@@ -189,7 +189,7 @@ export class SimulatedLeader {
     return operation(`operation ${this.#asked}`, this.logNowMs + OPERATION_LIFETIME_MS);
   }
 
-  /** The `at`th running task of an attached node ends. */
+  /** Reports the outcome of the `at`th running task on an attached node. */
   report(at: number, outcome?: TaskReport["outcome"]): void {
     const running = [...this.table.all()].filter(({ nodeId }) => this.nodes.get(nodeId)?.attached);
     const one = running[at % Math.max(1, running.length)];
@@ -199,7 +199,7 @@ export class SimulatedLeader {
     ]);
   }
 
-  /** Commits up to so many entries. */
+  /** Commits up to `count` entries. */
   commit(count = 1): void {
     for (let done = 0; done < count; done += 1) {
       const proposal = this.#log.take();
@@ -209,7 +209,7 @@ export class SimulatedLeader {
     }
   }
 
-  /** Somebody is elected: some of what was on its way is kept, the rest is lost. */
+  /** Elects a new leader. The first `kept` in-flight proposals commit, and the rest are lost. */
   async changeLeader(kept: number): Promise<void> {
     const old = this.leader;
     const kindOf = this.#log.proposed.splice(0);
@@ -225,7 +225,7 @@ export class SimulatedLeader {
     }
   }
 
-  /** Somebody sets the leader's clock; the others' stay as they are. */
+  /** Steps the leader's clock, but not those of the other nodes. */
   setClock(byMs: number): void {
     this.clocks.set(byMs);
     this.#setByMs += byMs;
@@ -279,7 +279,7 @@ export class SimulatedLeader {
       .map(({ id }) => id);
   }
 
-  /** The slots that the leader counts are never impossible. */
+  /** Checks that the leader's slot counts are within their limits. */
   checkSlots(): void {
     for (const { id, running, hello } of this.leader.workers.all()) {
       if (running < 0 || running > hello.concurrency + this.prefetch)
@@ -288,7 +288,7 @@ export class SimulatedLeader {
     }
   }
 
-  /** Everything heals: workers are there, Redis answers, what runs completes. */
+  /** Heals all faults, attaches every worker and completes all tasks. */
   async settle(): Promise<void> {
     this.#healRedis();
     for (const [nodeId, { concurrency }] of this.nodes) this.attach(nodeId, concurrency);
@@ -297,7 +297,8 @@ export class SimulatedLeader {
       this.#open === 0 &&
       [...this.truth.tasks.values()].every(({ status }) => ENDED.has(status));
     for (let round = 0; round < 400; round += 1) {
-      // Asked again: a leader that went may not have kept it. Limits stay, and hold up nobody for good.
+      // Repeated because a deposed leader may have lost the command. Limits stay, since they never block a task
+      // permanently.
       if (round < 3) for (const queue of QUEUES) this.pause(queue, false);
       await turns(3);
       this.commit(10);
@@ -386,7 +387,7 @@ export class SimulatedLeader {
       this.wrong.push(`prefetched ${taskId}`);
   }
 
-  /** Stamps never go back, and stay with real time. */
+  /** Checks that timestamps never decrease and are never ahead of real time. */
   #checkStamp(atMs: number | undefined): void {
     if (atMs === undefined) return;
     if (atMs < this.#lastStampMs) this.wrong.push(`stamped ${this.#lastStampMs}, then ${atMs}`);
@@ -457,5 +458,5 @@ export class SimulatedLeader {
   }
 }
 
-/** What a call that nobody looks at was refused with. */
+/** Ignores the rejection of a call that nobody awaits. */
 function ignored(): void {}

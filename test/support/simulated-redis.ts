@@ -1,5 +1,5 @@
-// Redis as the leader sees it, in memory: applies entries in order, goes down, loses answers and
-// writes, and says what it was told.
+// An in-memory model of Redis for the leader. It applies entries in order and reports their outcomes, and can
+// go down or lose responses and writes.
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import type { LeaderReader } from "../../src/queue/leader/leader.js";
 import {
@@ -33,9 +33,9 @@ function namesAfter(names: readonly string[], after: string, limit: number): str
 export class SimulatedRedis implements Applier, LeaderReader {
   down = false;
   calls = 0;
-  /** The next calls are done, and their answers lost. */
+  /** Number of upcoming calls that take effect but lose their response. */
   responsesToLose = 0;
-  /** Reads are answered by another server, which stands still at that entry; undefined: by this one. */
+  /** If set, reads are served by a stale server that is stuck at this index. */
   readsAt: number | undefined;
   readonly #states = new TaskStates();
   /** State after each entry, so that writes can be lost. */
@@ -46,7 +46,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
     return this.#states.index;
   }
 
-  /** Redis wakes up with the writes after `index` lost. */
+  /** Simulates a restart that loses the writes after `index`. */
   forgetAfter(index: number): void {
     const back = Math.min(index, this.#states.index);
     this.#states.tasks = structuredClone(this.#history.get(back) ?? new Map<string, Stored>());
@@ -77,7 +77,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
     });
   }
 
-  /** As the server has it that answers reads. */
+  /** The state on the server that serves reads. */
   get #shown(): TaskStates {
     if (this.readsAt === undefined) return this.#states;
     const shown = new TaskStates();
@@ -87,7 +87,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
   }
 
   async reflecting<T>(index: number, read: () => Promise<T>): Promise<T> {
-    // Asked in one go, as the real one does: the same server answers both.
+    // Both reads are issued together, as in the real reader, so that the same server handles them.
     const [shown, found] = await Promise.all([this.#call(() => this.#shown.index), read()]);
     if (shown < index) throw new RedisBehind(shown, index);
     return found;

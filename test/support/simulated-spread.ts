@@ -1,4 +1,5 @@
-// Nodes with slots and speeds in virtual time, fed by the real scheduler: who gets how much.
+// Runs the real scheduler in virtual time against nodes with given slots and speeds, to measure how it spreads
+// tasks.
 import type { BalancerPolicy } from "../../src/queue/balancing/policy.js";
 import { PendingSet } from "../../src/queue/pending/pending-set.js";
 import { matchTasks } from "../../src/queue/leader/matching.js";
@@ -8,22 +9,22 @@ import { NOW_MS, pendingTask, taskReport, workerHello } from "./queue-fixtures.j
 
 const REVIEW_MS = 100;
 const MAX_ASSIGNMENTS = 1_000;
-/** Share of a duration that is drawn at random, to both sides. */
+/** Random variation of a duration in each direction, as a fraction. */
 const JITTER = 0.2;
 
 export interface SimulatedNode {
   readonly id: string;
   readonly slots: number;
-  /** How long a task takes on it, about, by the time since the beginning. */
+  /** A task's approximate duration on this node, given the time since the start. */
   readonly durationMs: (atMs: number) => number;
   readonly labels?: readonly string[];
 }
 
 export interface SimulatedLoad {
   readonly tasks: number;
-  /** From one arrival to the next; 0: all come at once. */
+  /** Interval between arrivals. With 0, all tasks arrive at once. */
   readonly everyMs: number;
-  /** Labels that the nth task asks for. */
+  /** Labels that the nth task requires. */
   readonly requires?: (nth: number) => string[];
 }
 
@@ -32,10 +33,10 @@ interface Ended {
   readonly startedAtMs: number;
 }
 
-/** Where each task ran, in the order in which they started, and what each node has learnt. */
+/** The node of each task in start order, and the resulting worker statistics. */
 export interface Spread {
   readonly started: readonly { readonly nodeId: string; readonly requires: readonly string[] }[];
-  /** Most tasks that a node ran at a time. */
+  /** Peak number of concurrent tasks on each node. */
   readonly most: ReadonlyMap<string, number>;
   readonly workers: WorkerDirectory;
 }

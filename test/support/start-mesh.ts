@@ -1,6 +1,6 @@
-// A mesh of real nodes in this process: real logs on disk, real gRPC between them, a Redis and a
-// gateway of their own, and timings that are shorter than in production. Its links can be cut and
-// slowed by name, and what happened to it is checked against the invariants: see docs/internals/testing.md.
+// Starts a mesh of real nodes in this process, with logs on disk, gRPC, its own Redis and gateway, and shorter
+// timings than in production. Tests can cut or slow its links by name and check the invariants afterwards. See
+// docs/internals/testing.md.
 import { Metadata } from "@grpc/grpc-js";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -28,9 +28,9 @@ import { RedisServer } from "./redis-server.js";
 import type { TestTokens } from "./tokens.js";
 import { waitFor } from "./wait-for.js";
 
-/** Ports kept for nodes that a test starts later. */
+/** Ports reserved for nodes that a test starts later. */
 const SPARE_NODES = 3;
-/** Seed of what lossy links lose. */
+/** Seed for packet loss. */
 const SEED = 1;
 
 const CALL_MS = 30_000;
@@ -49,28 +49,33 @@ export interface MeshOptions {
   readonly tasks?: Readonly<Record<string, unknown>>;
   readonly retries?: Readonly<Record<string, unknown>>;
   readonly retention?: Readonly<Record<string, unknown>>;
-  /** A Redis in place of one of its own, closed with the mesh; and the section `redis`, if not its URL. */
+  /**
+   * A Redis server to use and close with the mesh. `settings` is the `redis` section, which defaults to its
+   * URL.
+   */
   readonly redis?: {
     readonly server: RedisServer;
     readonly settings?: Readonly<Record<string, unknown>>;
   };
-  /** Each node and the gateway hold the rules of links themselves, as processes do; not `faults`. */
+  /**
+   * Each node and the gateway keep their own link rules, as separate processes do. `faults` then has no effect.
+   */
   readonly ownLinks?: boolean;
-  /** All connections are encrypted, by these; they need one for each node, the gateway and a client. */
+  /** Enables TLS on all connections. Needs a certificate for each node, the gateway and a client. */
   readonly certificates?: TestCertificates;
-  /** Every call takes one of these; the test itself calls as `admin`. */
+  /** Every call requires one of these tokens. The test calls as `admin`. */
   readonly tokens?: TestTokens;
   readonly gateway?: Readonly<Record<string, unknown>>;
   readonly access?: Readonly<Record<string, unknown>>;
   readonly encryption?: Readonly<Record<string, unknown>>;
-  /** Of the section `nodes`, such as how many of them vote. */
+  /** Overrides for the `nodes` section, such as the number of voters. */
   readonly membership?: Readonly<Record<string, unknown>>;
 }
 
 export interface StartOptions {
-  /** Gives the start up. */
+  /** Aborts the start. */
   readonly signal?: AbortSignal;
-  /** Listens where this node would. */
+  /** Uses the port of this other node. */
   readonly portOf?: string;
 }
 
@@ -81,7 +86,7 @@ export class TestMesh {
   readonly nodes = new Map<string, RunningNode>();
   readonly http: MeshHttp;
   readonly config: Config;
-  /** What is wrong with the links: cut, delay, lose; `heal()` ends all of it. */
+  /** Injects cuts, delays and loss into links. `heal()` removes them all. */
   readonly faults: MeshFaults;
   readonly #links = new LinkTable(SEED);
   readonly #shared: { readonly links?: LinkTable };
@@ -132,7 +137,7 @@ export class TestMesh {
     const count = options.nodes ?? 3;
     const redis = options.redis?.server ?? (await RedisServer.start({ appendOnly: true }));
     const mesh = new TestMesh(redis, await freePorts(1 + count + SPARE_NODES), options);
-    // Where the handlers write is told as it is to the processes of a mesh: by the environment.
+    // As in a mesh of processes, the handlers find the journal through the environment.
     process.env["JOURNAL_FOLDER"] = mesh.journal.folder;
     const ids = Array.from({ length: count }, (_, at) => `n${at + 1}`);
     await Promise.all(ids.map((id) => mesh.startNode(id)));
@@ -143,7 +148,7 @@ export class TestMesh {
     return mesh;
   }
 
-  /** Starts a node, or starts it again on the data that it has. */
+  /** Starts a node, or restarts it with its existing data. */
   async startNode(
     id: string,
     more: Partial<Config> = {},
@@ -164,21 +169,21 @@ export class TestMesh {
     return node;
   }
 
-  /** The clocks of a node, for a test to set; Raft's own timers do not go by them. */
+  /** Returns a node's clocks for the test to shift. Raft's timers do not use them. */
   clocksOf(id: string): ShiftedClocks {
     const clocks = this.#clocks.get(id) ?? new ShiftedClocks();
     this.#clocks.set(id, clocks);
     return clocks;
   }
 
-  /** Stops a node as a good operator does: it hands back what it runs, and leads no more. */
+  /** Stops a node gracefully. It hands back its tasks and gives up leadership. */
   async stopNode(id: string): Promise<void> {
     const node = this.nodes.get(id);
     this.nodes.delete(id);
     await node?.stop();
   }
 
-  /** The machine under a node loses its power: from this moment nothing is heard of it. */
+  /** Simulates a power failure. Nothing more from the node reaches the others. */
   kill(id: string): void {
     const node = this.nodes.get(id);
     if (node === undefined) throw new Error(`${id} does not run`);
@@ -187,7 +192,7 @@ export class TestMesh {
     this.#dying.set(id, node.stop());
   }
 
-  /** The processes that were killed have let go of their disks. */
+  /** Waits until killed nodes have released their data folders. */
   async ended(): Promise<void> {
     await Promise.all(this.#dying.values());
   }
@@ -197,7 +202,7 @@ export class TestMesh {
     return `127.0.0.1:${this.#ports[Number(id.slice(1))] ?? 0}`;
   }
 
-  /** Starts a node that was killed again, on the data that it has. */
+  /** Restarts a killed node with its existing data. */
   async restart(id: string): Promise<void> {
     await this.#dying.get(id);
     this.#dying.delete(id);
@@ -205,34 +210,34 @@ export class TestMesh {
     await this.startNode(id);
   }
 
-  /** Redis goes on for everybody else. */
+  /** Other nodes can still reach Redis. */
   isolateFromRedis(id: string): void {
     this.faults.cut(id, REDIS_PEER);
   }
 
-  /** Ends Redis as a crash would; it keeps what it has acknowledged. */
+  /** Kills Redis. It keeps its acknowledged writes. */
   stopRedis(): Promise<void> {
     return this.redis.kill();
   }
 
-  /** Starts it again on the data that it had. */
+  /** Restarts Redis with its existing data. */
   startRedis(): Promise<void> {
     return this.redis.restart();
   }
 
-  /** Redis forgets everything. */
+  /** Deletes all data in Redis. */
   wipeRedis(): Promise<void> {
     return this.redis.flush();
   }
 
-  /** gRPC clients of one node; they do not pass the links. */
+  /** Returns gRPC clients for one node. They bypass the simulated links. */
   at(id: string): PeerClients {
     const node = this.nodes.get(id);
     if (node === undefined) throw new Error(`${id} does not run`);
     return this.#pool.at(node.address);
   }
 
-  /** Id of the node that a majority of those that run follows, and that leads by its own account. */
+  /** Waits for a leader that a majority of the running nodes follow, and returns its id. */
   leader(): Promise<string> {
     return waitFor("there is a leader", () => this.leaderNow());
   }
@@ -256,7 +261,7 @@ export class TestMesh {
     });
   }
 
-  /** Whether a node leads by its own account, followed or not. */
+  /** Whether a node believes that it is the leader, even if no node follows it. */
   claimsToLead(id: string): boolean {
     return this.nodes.get(id)?.raft.softState.role === "leader";
   }
@@ -275,14 +280,14 @@ export class TestMesh {
     });
   }
 
-  /** Waits until the leader gives a node no more work. */
+  /** Waits until the leader marks a node as lost. */
   async countsAsLost(id: string): Promise<void> {
     await waitFor(`${id} counts as lost`, async () => {
       return (await this.http.workers()).find((worker) => worker.id === id)?.state === "lost";
     });
   }
 
-  /** Waits until the last rule that was set for a time has come to its end. */
+  /** Waits until all timed link rules have expired. */
   async healedByItself(): Promise<void> {
     await waitFor("the links have healed", () => this.#links.rules().length === 0);
   }
@@ -299,7 +304,7 @@ export class TestMesh {
     return [...this.nodes.keys()].filter((one) => one !== leader);
   }
 
-  /** So many nodes take work. */
+  /** Waits until `count` workers are active. */
   async whole(count: number): Promise<void> {
     await waitFor(`${count} nodes take work`, async () => {
       const workers = await this.http.workers();
@@ -307,17 +312,17 @@ export class TestMesh {
     });
   }
 
-  /** Submits over HTTP; the answer, whatever it is, is in the history. Undefined: not acknowledged. */
+  /** Submits over HTTP and records the outcome in the history. Returns undefined if it was not acknowledged. */
   submit(task: Readonly<Record<string, unknown>>): Promise<TaskView | undefined> {
     return this.history.submit(this.http, task);
   }
 
-  /** Clients that go on submitting until they are stopped. */
+  /** Starts clients that submit until they are stopped. */
   load(task: Readonly<Record<string, unknown>> = { type: "note" }): BackgroundLoad {
     return new BackgroundLoad(this.http, this.history, task);
   }
 
-  /** So many tasks over HTTP, each of which must be acknowledged. */
+  /** Submits `count` tasks over HTTP. Throws unless all are acknowledged. */
   async submitMany(
     count: number,
     task: Readonly<Record<string, unknown>>,
@@ -330,7 +335,7 @@ export class TestMesh {
     });
   }
 
-  /** Waits until so many more submissions are acknowledged; some client must be submitting. */
+  /** Waits until `count` more submissions are acknowledged. A client must be submitting. */
   async workGoesOn(count: number): Promise<void> {
     const before = this.history.acknowledged().length;
     await waitFor(`${count} more submissions are acknowledged`, () => {
@@ -338,7 +343,7 @@ export class TestMesh {
     });
   }
 
-  /** Submits over gRPC to the node that is named, whatever its role. */
+  /** Submits over gRPC to the given node, whatever its role. */
   submitAt(
     id: string,
     request: Partial<SubmitTaskRequest>,
@@ -354,7 +359,7 @@ export class TestMesh {
     });
   }
 
-  /** Waits until /health says that the mesh is degraded, for a reason like this. */
+  /** Waits until /health reports the mesh as degraded for a matching reason. */
   async degraded(reason: RegExp): Promise<void> {
     const seen = new Set<string>();
     await waitFor(`it is degraded by ${String(reason)}`, async () => {
@@ -373,7 +378,10 @@ export class TestMesh {
     });
   }
 
-  /** What an audit finds between Redis, the assignment table and the log, once it can be made. */
+  /**
+   * Waits until an audit can run, and returns its contradictions between Redis, the assignment table and the
+   * log.
+   */
   async contradictions(): Promise<string[]> {
     const found = await waitFor("the mesh can be audited", () =>
       this.http.expectOk<{ readonly contradictions: readonly { readonly text: string }[] }>(
@@ -384,7 +392,7 @@ export class TestMesh {
     return found.contradictions.map(({ text }) => text);
   }
 
-  /** Heals everything, waits until every acknowledged task has ended, and names what does not hold. */
+  /** Heals all faults, waits until every acknowledged task has finished, and returns the violations. */
   async violations(): Promise<string[]> {
     this.faults.heal();
     await this.whole(this.nodes.size);
@@ -404,7 +412,7 @@ export class TestMesh {
   }
 }
 
-/** A mesh of its own for a test file; close it. */
+/** Starts a private mesh. The caller must close it. */
 export function startMesh(options: MeshOptions = {}): Promise<TestMesh> {
   return TestMesh.start(options);
 }

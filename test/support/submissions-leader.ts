@@ -1,4 +1,4 @@
-// The leader's side of submissions, whose log commits at once and whose Redis has what was committed.
+// Builds the leader's submission handling over a log that commits immediately and a Redis that never lags.
 import type { SubmitTaskResult, SubmitTasksRequest } from "../../src/gen/mesh/v1/task_service.js";
 import type { Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { problemFrom } from "../../src/rpc/transport/status.js";
@@ -12,7 +12,8 @@ import { taskFromLog } from "../../src/queue/task/task-from-log.js";
 import { BACKOFF, NOW_MS, runningTask } from "./queue-fixtures.js";
 
 /**
- * @param eager type of the tasks that run before their submission is answered; the type "refused" is unknown
+ * @param eager the type of tasks that start before their submission returns. The type "refused" is always
+ *   unknown.
  * @param version the active mesh version
  */
 export function submissionsLeader(

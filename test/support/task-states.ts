@@ -1,4 +1,4 @@
-// The states of all tasks after a log, in memory: the rules of the commands in a few lines.
+// A minimal in-memory model of the commands, which gives the state of every task after a log.
 import type { Command, Finish, OperateCommand } from "../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskDefinition, TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import {
@@ -24,14 +24,13 @@ export interface Stored {
 
 export type State = Map<string, Stored>;
 
-/** The state of all tasks after a log. */
 export class TaskStates {
   tasks: State = new Map();
-  /** Until when each is known. */
+  /** Expiry time of each known operation. */
   operations = new Map<string, number>();
   index = 0;
 
-  /** What applying the entry tells. */
+  /** Applies an entry and returns its outcome. */
   apply({ index, batch }: CommittedEntry): ApplyOutcome {
     const told = {
       index,
@@ -63,7 +62,7 @@ export class TaskStates {
     return { ...told, promoted, releasedKeys } as unknown as ApplyOutcome;
   }
 
-  /** Whether an operation takes effect: once, and in time. */
+  /** Whether an operation takes effect, which it does only once and before it expires. */
   #begins({ operation }: OperateCommand, atMs: number): boolean {
     if (operation === undefined) return false;
     const { id, expiresAtMs } = operation;
@@ -98,7 +97,7 @@ export class TaskStates {
       .flatMap(([id, { status }]) => (ENDED.has(status) ? [] : id));
   }
 
-  /** The task that has the unique key and has not ended. */
+  /** Returns the unfinished task that holds the unique key. */
   holder(key: string): string | undefined {
     if (key === "") return undefined;
     const held = [...this.tasks].find(([, { definition, status }]) => {

@@ -1,4 +1,4 @@
-// Tokens of a mesh in a folder of its own, made as `taskmesh tokens` makes them.
+// Creates a mesh's tokens in a temporary folder, as `taskmesh tokens` does.
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -11,9 +11,9 @@ import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 export class TestTokens {
   readonly #folder = mkdtempSync(path.join(tmpdir(), "taskmesh-tokens-"));
   readonly file = path.join(this.#folder, "tokens.json");
-  /** That of nodes and gateway. */
+  /** The token of the nodes and the gateway. */
   readonly meshFile = path.join(this.#folder, "mesh.token");
-  /** May do everything but what nodes do. */
+  /** A token with every right except those of nodes. */
   readonly admin: string;
 
   constructor() {
@@ -21,12 +21,18 @@ export class TestTokens {
     this.admin = this.add("admin", "admin");
   }
 
-  /** Makes a token. @param roles such as `read`, or `submit:mail,reports` */
+  /**
+   * Creates a token.
+   * @param roles such as `read` or `submit:mail,reports`
+   */
   add(name: string, ...roles: readonly string[]): string {
     return this.addUntil(name, undefined, ...roles);
   }
 
-  /** As `add`, for a while. @param expiresAt ISO 8601 */
+  /**
+   * Like `add`, with an expiry.
+   * @param expiresAt ISO 8601
+   */
   addUntil(name: string, expiresAt: string | undefined, ...roles: readonly string[]): string {
     const { token, record } = newToken();
     const grants = roles.map(grantFrom);
@@ -36,7 +42,7 @@ export class TestTokens {
     return token;
   }
 
-  /** The section `access` of a mesh that has them. */
+  /** The `access` section for a mesh that uses these tokens. */
   get access(): Readonly<Record<string, unknown>> {
     return { tokensFile: this.file, meshTokenFile: this.meshFile };
   }

@@ -1,4 +1,4 @@
-// Task types that trace what they do with OpenTelemetry's API alone, as users' handlers do.
+// Task types that create spans using only the OpenTelemetry API, as users' handlers do.
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -6,11 +6,11 @@ import { context, propagation, trace } from "@opentelemetry/api";
 
 const tracer = trace.getTracer("shop");
 
-/** Does its work in a span, and answers with what a call from within it would carry on. */
+/** Works in a span, and returns the headers that an outgoing call would propagate. */
 async function charge() {
   return tracer.startActiveSpan("charge card", async (span) => {
     span.setAttribute("shop.amount", 12);
-    // After a turn of the event loop, as behind any call.
+    // Crosses an event loop turn, as any real call would.
     await nextTurn();
     /** @type {Record<string, string>} */
     const headers = {};
@@ -20,7 +20,10 @@ async function charge() {
   });
 }
 
-/** Whether no other run of the task has asked. @param {string} id */
+/**
+ * Whether this is the first run of the task to call it.
+ * @param {string} id
+ */
 function isFirst(id) {
   try {
     writeFileSync(join(process.env["JOURNAL_FOLDER"] ?? "", `${id}.first`), "", { flag: "wx" });
@@ -40,7 +43,7 @@ export default {
     return charge();
   },
 
-  /** The first run never ends. */
+  /** The first run never finishes. */
   "charge-late": (/** @type {{ id: string }} */ { id }) =>
     isFirst(id) ? new Promise(() => undefined) : charge(),
 };

@@ -1,17 +1,16 @@
-// Waits for a condition instead of for a time: tests that sleep are slow where they pass and wrong
-// where the machine is busy.
+// Polls for a condition. Fixed sleeps make tests slow when they pass and flaky on a busy machine.
 import { setTimeout as sleep } from "node:timers/promises";
 
 const POLL_MS = 20;
 const TIMEOUT_MS = 30_000;
 
-/** What a probe answers while the condition does not hold yet. */
+/** A probe's result while the condition does not hold. */
 export type NotYet = false | undefined;
 
 /**
- * Calls `probe` until it answers something other than false or undefined, and returns that.
- * @param what is named where the time is up
- * @throws Error with the last failure of the probe as its cause
+ * Calls `probe` until it returns something other than false or undefined, and returns that.
+ * @param what describes the condition in the timeout error
+ * @throws Error with the probe's last failure as its cause
  */
 export async function waitFor<T>(
   what: string,

@@ -1,4 +1,4 @@
-// A node's worker with everything around it faked but the log: time, leader, Redis, handlers.
+// Builds a node's worker with real log handling, but fake time, leader, Redis and handlers.
 import { vi } from "vitest";
 import { CommandBatch } from "../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskDefinition } from "../../src/gen/mesh/v1/task.js";
@@ -42,9 +42,9 @@ export function workerBench(options: { readonly bornAtIndex?: number } = {}) {
   const started: TaskAssignment["taskId"][] = [];
   const contexts = new Map<string, HandlerContext>();
   const finish = new Map<string, (value: unknown) => void>();
-  /** Whether the watch finds at its next look that the loop has stood still. */
+  /** Whether the next check detects an event loop stall. */
   const stall = { now: false };
-  /** Time that passes before a handler lets anything else run. */
+  /** How long each task's handler blocks the event loop. */
   const blockMs = new Map<string, number>();
   const redis = { definitions: new Map<string, TaskDefinition>(), down: false, reads: 0 };
   const agent: WorkerAgent = new WorkerAgent({
@@ -129,7 +129,7 @@ export const completed = (taskId: string, fence: number): Kind => ({
     ],
   },
 });
-/** It was handed back, and is pending at once. */
+/** A command that hands a task back and makes it pending immediately. */
 export const released = (taskId: string, fence: number): Kind => ({
   $case: "release",
   value: {

@@ -1,18 +1,18 @@
-// What lies between an application's process and the nodes: its connections pass it as an HTTP proxy, and
-// can be cut. What is sent under a cut arrives behind it, as TCP has it; nobody is told that a connection has ended.
-// It can also reset the connections and reject new ones, as a restarting load balancer does.
+// An HTTP proxy between an application and the nodes that can cut its connections. As with TCP, data sent
+// during a cut arrives after it, and neither side sees a close until then. It can also reset the connections
+// and reject new ones, as a restarting load balancer does.
 import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server } from "node:http";
 import { connect, type Socket } from "node:net";
 
-/** Towards the nodes, or towards the worker. */
+/** "up" is towards the nodes, and "down" towards the worker. */
 const WAYS = ["up", "down"] as const;
 export type Way = (typeof WAYS)[number];
 
 export class WorkerLink {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
-  /** What happened under a cut, in order; undefined where there is none. */
+  /** Events held back by a cut, in order. Undefined if that direction is not cut. */
   readonly #held: Record<Way, (() => void)[] | undefined> = { up: undefined, down: undefined };
   #isRejecting = false;
   /** A firewall: connections to any other address hang. Default: none. */
@@ -36,7 +36,7 @@ export class WorkerLink {
     return link;
   }
 
-  /** For a process whose gRPC is to pass the link. */
+  /** Environment variables that route a process's gRPC through this link. */
   get environment(): NodeJS.ProcessEnv {
     const address = this.#server.address();
     if (address === null || typeof address === "string") throw new Error("it does not listen");
@@ -78,7 +78,7 @@ export class WorkerLink {
 
   /** @param address host:port of a node */
   #relay(address: string, worker: Socket): void {
-    // It has given up meanwhile.
+    // The worker gave up in the meantime.
     if (worker.destroyed) return;
     const { hostname, port } = new URL(`http://${address}`);
     const node = connect(Number(port), hostname);

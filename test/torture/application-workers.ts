@@ -1,12 +1,11 @@
-// Applications with a worker beside the mesh, each over a link of its own. One that has ended is started again, as a
-// supervisor does it.
+// Runs external workers, each behind its own link. A worker that exits is restarted, as by a supervisor.
 import { ExternalWorkerProcess, type ExternalWorkerOptions } from "../support/external-worker.js";
 import type { Journal } from "../support/journal.js";
 import type { MeshProcess } from "../support/mesh-process.js";
 import { WorkerLink } from "../support/worker-link.js";
 import type { Violation } from "./journal-check.js";
 
-/** Of each worker. */
+/** Slots per worker. */
 const SLOTS = 30;
 
 interface Place {
@@ -17,12 +16,12 @@ interface Place {
 export class ApplicationWorkers {
   readonly #places: Place[] = [];
   #stopped = false;
-  /** Processes that ended without being killed. */
+  /** Processes that exited without being killed. */
   readonly violations: Violation[] = [];
 
   /**
-   * Starts so many, and resolves once the mesh has them.
-   * @param onlyAddress of a proxy; the nodes' own addresses are then firewalled
+   * Starts `count` workers and resolves once they are attached.
+   * @param onlyAddress a proxy's address; the nodes' own addresses are then firewalled
    */
   static async start(
     count: number,
@@ -87,7 +86,7 @@ export class ApplicationWorkers {
     const startAgain = async (): Promise<void> => {
       const { code, stderr } = await place.process.ended;
       if (this.#stopped) return;
-      // A signal leaves no code.
+      // The code is null if a signal killed it.
       if (code !== null) {
         this.violations.push({ id: options.name, what: `ended with ${code}: ${stderr}` });
       }

@@ -1,5 +1,5 @@
-// What can be done to a mesh of processes. Each fault heals by itself: `up` starts anew what was
-// killed, and what was frozen goes on.
+// Injects faults into a mesh of processes. Each fault heals automatically: `up` restarts killed processes, and
+// frozen ones are resumed.
 import { setTimeout as pause } from "node:timers/promises";
 import { GATEWAY_PEER, REDIS_PEER } from "../../src/rpc/links/link-rule.js";
 import type { Prng } from "../simulation/prng.js";
@@ -17,7 +17,7 @@ import {
   type TorturedRedis,
 } from "./redis-faults.js";
 
-/** Those of workers in an application's process. */
+/** Faults of external workers. */
 export const WORKER_FAULTS = [
   "kill-worker",
   "freeze-worker",
@@ -46,7 +46,7 @@ export type Fault = (typeof FAULTS)[number];
 const CUT_MS = { min: 500, max: 5_000 };
 /** From shorter than a worker may take to reconnect, to well after the leader declares it dead. */
 const LOCK_OUT_MS = { min: 100, max: 3_000 };
-/** A cut between a worker and the nodes is one of these. */
+/** The possible directions of a cut between a worker and the nodes. */
 const CUT_WAYS: readonly (readonly Way[])[] = [["up", "down"], ["up"], ["down"]];
 
 /** No fault outlasts the default lease, so odd seeds use one that expires during freezes and cuts. */
@@ -54,7 +54,7 @@ export function leaseSettingOf(seed: number): { readonly leaseMs?: number } {
   return seed % 2 === 1 ? { leaseMs: 2_000 } : {};
 }
 
-/** Thrown where the mesh did not let itself be hurt, so that a run would show nothing. */
+/** Thrown if the mesh rejects a fault, because the run would then prove nothing. */
 export class FaultRefused extends Error {
   override readonly name = "FaultRefused";
 }
@@ -67,7 +67,7 @@ export class FaultInjection {
   readonly #random: Prng;
   readonly frozen: Frozen[] = [];
   readonly done: Record<string, number> = {};
-  /** Redis may lack what it had: the ends of tasks that it alone knew. */
+  /** Whether Redis may have lost data, such as task outcomes that only it held. */
   redisLost = false;
 
   constructor(
@@ -84,7 +84,7 @@ export class FaultInjection {
     this.#random = random;
   }
 
-  /** Does it, and resolves when it has healed as far as it does by itself. */
+  /** Injects a fault, and resolves once it is lifted. The mesh may still be recovering. */
   async injectFault(fault: Fault): Promise<void> {
     this.done[fault] = (this.done[fault] ?? 0) + 1;
     switch (fault) {
@@ -154,11 +154,13 @@ export class FaultInjection {
     } catch {
       // It was killed while it was frozen.
     }
-    // What it does first when it goes on belongs to the time of its freezing.
+    // The first 200 ms after resuming count as part of the freeze.
     this.frozen.push({ pid, fromNs, toNs: process.hrtime.bigint() + 200_000_000n });
   }
 
-  /** The leader on one side and the other nodes on the other, the gateway with either; or half of that. */
+  /**
+   * Separates the leader from the other nodes, with the gateway on a random side. The cut is sometimes one-way.
+   */
   #partition(leader: string): Promise<void> {
     const others = this.#mesh.nodeIds.filter((id) => id !== leader);
     const pairs = others.map((other) => [leader, other] as const);
@@ -167,7 +169,7 @@ export class FaultInjection {
     return this.#cut([...pairs, ...ofGateway], this.#random.chance(0.7));
   }
 
-  /** @param both else only what the first of a pair sends to the second is lost */
+  /** @param both if false, cuts only the direction from the first of each pair to the second */
   async #cut(pairs: readonly (readonly [string, string])[], both = true): Promise<void> {
     const forMs = this.#random.between(CUT_MS.min, CUT_MS.max);
     const rule = { both, cut: true, forMs };
@@ -189,7 +191,9 @@ export class FaultInjection {
     link.heal();
   }
 
-  /** A gateway that was just killed is waited for; a refusal would leave the fault undone unseen. */
+  /**
+   * Waits for a gateway that was just killed. Throws on a rejection, so that a fault is never skipped silently.
+   */
   async #impair(rule: Readonly<Record<string, unknown>>): Promise<void> {
     const call = () => this.#mesh.http.call("PUT", "/chaos/links", rule);
     const { status, body } = await waitFor("a gateway takes the rule", async () => {

@@ -1,5 +1,5 @@
-// Hurts a group of Redis servers: whoever is its primary at the time. What was ended is started again
-// as it was, with its data: a primary by its own account, until the sentinels teach it better.
+// Injects faults into the current primary of a Redis group. A killed server restarts with its data, and acts as
+// a primary until the sentinels demote it.
 import { configSchema } from "../../src/platform/config/schema.js";
 import type { Prng } from "../simulation/prng.js";
 import type { RedisGroup } from "../support/redis-group.js";
@@ -15,15 +15,15 @@ import {
   type TorturedRedis,
 } from "./redis-faults.js";
 
-/** How often, and for how long, a replica is cut off before it has to take over. */
+/** Probability that the replica is disconnected before a failover, and for how long. */
 const LAG_CHANCE = 0.75;
 const LAG_MS = { min: 50, max: 2_000 };
-/** How long a server stays down; past about a second another has taken its place. */
+/** How long a server stays down. After about a second, the replica takes over. */
 const DOWN_MS = { min: 0, max: 1_500 };
-/** How long the old primary is away when there is a new one. */
+/** How long the old primary stays unavailable after a failover. */
 const AWAY_MS = { min: 0, max: 2_000 };
 
-/** Name of the mesh, which is in the keys. */
+/** The mesh name, which is part of the keys. */
 const MESH = configSchema.parse({}).mesh;
 
 export class GroupRedis implements TorturedRedis {
@@ -39,7 +39,7 @@ export class GroupRedis implements TorturedRedis {
   }
 
   async injectFault(fault: RedisFault): Promise<void> {
-    // Who is nobody's replica cannot take over, and who does not follow must not.
+    // A failover needs a replica that is connected to the primary.
     await this.#group.whole();
     const primary = await this.#group.primary();
     switch (fault) {
@@ -68,7 +68,7 @@ export class GroupRedis implements TorturedRedis {
     }
   }
 
-  /** One that is frozen for long has lost its place meanwhile. */
+  /** Even a freeze can cause a failover and lose data. */
   mayLose(): boolean {
     return true;
   }
@@ -86,7 +86,7 @@ export class GroupRedis implements TorturedRedis {
     const replica = this.#group.otherThan(primary);
     let appliedIndex = 0;
     await this.#withReplicaBehind(replica, async () => {
-      // It may apply more before it ends: at least so much.
+      // A lower bound, because it may apply more before it is killed.
       ({ appliedIndex } = await standingOf(primary, MESH));
       await primary.kill();
     });
@@ -96,7 +96,10 @@ export class GroupRedis implements TorturedRedis {
     await primary.restart();
   }
 
-  /** It goes on where it was, with whatever it had been sent, and takes itself for the primary. */
+  /**
+   * Freezes the primary through a failover. It then processes its buffered commands, still acting as the
+   * primary.
+   */
   async #leaveBehind(primary: RedisServer): Promise<void> {
     const replica = this.#group.otherThan(primary);
     await this.#withReplicaBehind(replica, () => primary.freeze());
@@ -108,7 +111,7 @@ export class GroupRedis implements TorturedRedis {
     }
   }
 
-  /** Ends the primary when the replica has missed, most of the time, what it wrote last. */
+  /** Calls `end` to take the primary down, usually after the replica has missed its latest writes. */
   async #withReplicaBehind(replica: RedisServer, end: () => Promise<void> | void): Promise<void> {
     try {
       if (this.#random.chance(LAG_CHANCE)) {
@@ -121,7 +124,10 @@ export class GroupRedis implements TorturedRedis {
     }
   }
 
-  /** Whose primary is dead is written to again when it has been promoted: until then it tells what it has. */
+  /**
+   * Records how far the replica lagged. It can be measured only before promotion, after which it is written to
+   * again.
+   */
   async #compare(appliedIndex: number, replica: RedisServer): Promise<void> {
     const found = await waitFor("the replica has read all that it was sent", async () => {
       const standing = await standingOf(replica, MESH);

@@ -1,12 +1,12 @@
-// What clients are told while the workers of applications are killed, frozen and cut off, and leaders are, too; another seed each
-// time. `npm run torture -- --histories` is the long one.
+// Checks client histories while external workers are killed, frozen and disconnected, and leaders are killed.
+// Each run uses a new seed. `npm run torture -- --histories` runs the long version.
 import { expect, test } from "vitest";
 import { WORKER_FAULTS } from "./faults.js";
 import { histories } from "./histories.js";
 
 const SECONDS = 8;
 
-test("what clients are told of a task can be explained, whatever happens to external workers", async () => {
+test("client histories are linearizable under faults of external workers", async () => {
   const seed = Date.now() % 2 ** 32;
   const faults = [...WORKER_FAULTS, "kill-leader"] as const;
   const durationMs = SECONDS * 1_000;

@@ -1,5 +1,5 @@
-// A mesh of processes whose nodes are killed, frozen and cut off while clients submit, read, cancel, retry and
-// resubmit: what they were told must be explained by each call taking effect once, between its start and
+// Checks linearizability on a mesh of processes. Nodes are killed, frozen and disconnected while clients
+// submit, read, cancel, retry and resubmit. Each call must appear to take effect once, between its start and
 // its end.
 import { setTimeout as pause } from "node:timers/promises";
 import { Prng } from "../simulation/prng.js";
@@ -20,7 +20,7 @@ import { OwnRedis } from "./own-redis.js";
 import { impossibleIn } from "./task-life.js";
 import { workedOff } from "./worked-off.js";
 
-/** What strikes nodes and links, and loses nothing that Redis alone knew. */
+/** Faults that lose no data that only Redis holds. */
 export const HISTORY_FAULTS = [
   "kill-node",
   "kill-leader",
@@ -35,7 +35,7 @@ export const HISTORY_FAULTS = [
 ] as const;
 
 const MAX_PAUSE_MS = 2_500;
-/** Applications that run some of the tasks. */
+/** Number of external workers, which run some of the tasks. */
 const WORKERS = 2;
 
 export interface HistoriesOptions {
@@ -43,7 +43,7 @@ export interface HistoriesOptions {
   readonly durationMs: number;
   readonly nodes: number;
   readonly clients: number;
-  /** With TLS and tokens. Default: no. */
+  /** Whether to use TLS and tokens. Default false. */
   readonly secured?: boolean;
   readonly faults: readonly Fault[];
   readonly say: (line: string) => void;
@@ -53,14 +53,11 @@ export interface HistoriesReport {
   readonly tasks: number;
   readonly calls: number;
   readonly faults: Readonly<Record<string, number>>;
-  /**
-   * Tasks of which no order of the calls explains the answers, a text of several lines each; and what
-   * `taskmesh verify` finds.
-   */
+  /** A multi-line report for each task that is not linearizable, plus the findings of `taskmesh verify`. */
   readonly violations: readonly string[];
 }
 
-/** Runs one mesh for a while; resolves with what its clients cannot have been told. */
+/** Runs one mesh for the given duration and reports its violations. */
 export async function histories(options: HistoriesOptions): Promise<HistoriesReport> {
   const { seed, durationMs, nodes, clients, secured = false, faults, say } = options;
   const random = new Prng(seed);

@@ -1,4 +1,4 @@
-// The check of the torture must see what it is there to see.
+// Tests that the torture test's journal check detects violations.
 import { describe, expect, test } from "vitest";
 import type { JournalLine } from "../support/journal.js";
 import { type Frozen, Journaled } from "./journal-check.js";
@@ -18,26 +18,26 @@ const overlaps = (
 ): readonly string[] => new Journaled(lines).overlaps(frozen).map(({ what }) => what);
 
 describe("two runs of a task", () => {
-  test("are fine one after the other", () => {
+  test("may follow one another", () => {
     const lines = [line("started", 1, 10), line("aborted", 1, 20), line("started", 2, 20)];
 
     expect(overlaps([...lines, line("ended", 2, 30)])).toEqual([]);
   });
 
-  test("are told where the first went on when the second began", () => {
+  test("are reported if the first is still running when the second starts", () => {
     const lines = [line("started", 1, 10), line("started", 2, 20), line("ended", 1, 1_000_020)];
 
     expect(overlaps(lines)).toEqual(["run 1 stopped 1 ms after run 2 began"]);
   });
 
-  test("are told where the first, of whose end nothing is known, gave signs when the second began", () => {
+  test("are reported if the first has no recorded end but was active after the second started", () => {
     const lines = [line("started", 1, 10), line("running", 1, 18), line("started", 2, 20)];
 
     expect(overlaps(lines)).toEqual([]);
     expect(overlaps([...lines, line("running", 1, 25)])).toHaveLength(1);
   });
 
-  test("are fine where the first was frozen when the second began", () => {
+  test("may overlap if the first was frozen when the second started", () => {
     const lines = [line("started", 1, 10), line("started", 2, 20), line("ended", 1, 40)];
 
     expect(overlaps(lines, [{ pid: 1, fromNs: 12n, toNs: 41n }])).toEqual([]);
@@ -45,7 +45,7 @@ describe("two runs of a task", () => {
     expect(overlaps(lines, [{ pid: 1, fromNs: 21n, toNs: 41n }])).toHaveLength(1);
   });
 
-  test("are told where an assignment that was taken away was begun late, by a process that went on", () => {
+  test("are reported if a resumed process starts a revoked assignment", () => {
     const lines = [
       line("started", 2, 10),
       line("ended", 2, 30),
@@ -58,7 +58,7 @@ describe("two runs of a task", () => {
   });
 });
 
-test("a run after the one that completed the task is told", () => {
+test("a run after the one that completed the task is reported", () => {
   const lines = [line("started", 1, 10), line("ended", 1, 20), line("started", 2, 30)];
   const after = (status: string, fence: number) =>
     new Journaled(lines).afterTheEnd(new Map([["a", { status, fence }]])).map(({ what }) => what);

@@ -1,4 +1,4 @@
-// What the handlers themselves have written down, held against the promise of one owner at a time.
+// Checks the handlers' journal against the guarantee that a task has one owner at a time.
 import type { JournalLine } from "../support/journal.js";
 
 /** One run of a handler. Times are of the machine's monotonic clock, in nanoseconds. */
@@ -6,9 +6,9 @@ interface Run {
   readonly fence: number;
   readonly pid: number;
   readonly startedNs: bigint;
-  /** The last that was heard of it. */
+  /** Time of its last start or "running" event. */
   seenNs: bigint;
-  /** When it had ended, or was told to stop; undefined where its process or thread was ended first. */
+  /** When it finished or was aborted. Undefined if its process or thread was killed first. */
   stoppedNs: bigint | undefined;
   ended: boolean;
 }
@@ -20,7 +20,7 @@ export interface Frozen {
   readonly toNs: bigint;
 }
 
-/** A promise that was not kept for a task. */
+/** A guarantee that was violated for a task. */
 export interface Violation {
   readonly id: string;
   readonly what: string;
@@ -35,7 +35,7 @@ export class Journaled {
     for (const line of lines) this.#take(line);
   }
 
-  /** What the handlers of a task wrote down, in the order of time, in milliseconds from the first. */
+  /** Formats a task's events in time order, with milliseconds since the first. */
   story(id: string): string[] {
     const lines = this.#lines.filter((line) => line.id === id && line.event !== "running");
     lines.sort((a, b) => Number(BigInt(a.atNs) - BigInt(b.atNs)));
@@ -46,15 +46,15 @@ export class Journaled {
     });
   }
 
-  /** Whether some run of the task came to its end. */
+  /** Whether any run of the task finished. */
   hasEnded(id: string): boolean {
     return this.#runs.get(id)?.some(({ ended }) => ended) ?? false;
   }
 
   /**
-   * Tasks that were given to a node when they had been completed.
+   * Returns the tasks that were assigned again after they had completed.
    *
-   * @param records of tasks, with the fence of the assignment that completed each
+   * @param records each task's status, and the fence of the assignment that completed it
    */
   afterTheEnd(
     records: ReadonlyMap<string, { readonly status: string; readonly fence: number | null }>,
@@ -71,8 +71,8 @@ export class Journaled {
   }
 
   /**
-   * Tasks that two handlers had at one time. A frozen process is told to stop only when it goes on:
-   * until then it does nothing, so that its run is no ownership.
+   * Returns the tasks that two handlers ran at the same time. A frozen process is aborted only when it resumes.
+   * It does nothing until then, so it does not count as an owner.
    */
   overlaps(frozen: readonly Frozen[]): Violation[] {
     const found: Violation[] = [];
@@ -81,10 +81,11 @@ export class Journaled {
       inOrder.forEach((run, at) => {
         const next = inOrder[at + 1];
         if (next === undefined) return;
-        // Killed, or its thread ended by a node that had no answer from it: it was there as long as it gave signs.
+        // A run whose process or unresponsive thread was killed lasted until its last event.
         const stoppedNs = run.stoppedNs ?? run.seenNs;
         if (stoppedNs <= next.startedNs) return;
-        // It was begun before: what is begun after the freezing is begun by a process that can know better.
+        // Only a run that started before the freeze is exempt. A resumed process must detect that it lost the
+        // lease.
         const wasFrozen = frozen.some(
           ({ pid, fromNs, toNs }) =>
             pid === run.pid &&

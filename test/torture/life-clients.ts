@@ -1,24 +1,23 @@
-// Clients that submit, look at, cancel and run again a few tasks at a time, and write down each call with
-// its times and what they were told.
+// Clients that submit, read, cancel and retry a few shared tasks, and record each call's times and outcome.
 import { setTimeout as pause } from "node:timers/promises";
 import type { Prng } from "../simulation/prng.js";
 import type { Answer, MeshHttp, ProblemView, TaskView } from "../support/mesh-http.js";
 import type { LifeCall, LifeOperation, LifeOutcome, LifeState } from "./task-life.js";
 
-/** Tasks that the clients play with; a new one takes the place of the oldest. */
+/** Number of tasks in use at a time. A new task replaces the oldest. */
 const MAX_SHARED = 8;
 const MAX_RUN_MS = 400;
 const MAX_PAUSE_MS = 60;
-/** Answers with which a call surely was not done. */
+/** Error codes that guarantee that a call had no effect. */
 const NOT_DONE: readonly string[] = ["no_leader", "no_node"];
 
-/** One task from its first submission on, known by its idempotency key. */
+/** The history of one task, identified by its idempotency key. */
 export interface Life {
   readonly key: string;
   readonly endsAs: "completed" | "dead";
   id: string | undefined;
   readonly operations: LifeOperation[];
-  /** Calls that were told something else when they were repeated with their key. */
+  /** Calls whose outcome changed when they were repeated with the same key. */
   readonly contradictions: string[];
 }
 
@@ -50,13 +49,13 @@ export class LifeClients {
     for (let client = 0; client < clients; client += 1) this.#running.push(this.#run());
   }
 
-  /** Resolves when every call under way is answered. */
+  /** Resolves when every in-flight call has returned. */
   async stop(): Promise<void> {
     this.#stopped = true;
     await Promise.all(this.#running);
   }
 
-  /** A last look at each, once the mesh is whole again. */
+  /** Reads every task once more after the mesh has recovered. */
   async lookAtAll(): Promise<void> {
     for (const life of this.lives) await this.#read(life);
   }
@@ -104,7 +103,7 @@ export class LifeClients {
     await this.#call(life, "read", "GET", `/tasks/${life.id}?consistency=linearizable`);
   }
 
-  /** Some of them with a key, and of these some are repeated, as by a client that lost the answer. */
+  /** Some calls have an idempotency key, and some of those are repeated, as if the response had been lost. */
   async #change(
     life: Life,
     call: LifeCall,
@@ -119,7 +118,7 @@ export class LifeClients {
     const { operation, reply } = await this.#send(life, call, method, path, body, key);
     if (operation === undefined) return;
     if (first.outcome.kind === "unknown") {
-      // Both are one: it was done at some moment from the start of the first on.
+      // Both calls are one operation, which took effect at some time after the first started.
       const at = life.operations.indexOf(first);
       if (operation.outcome.kind === "unknown") return;
       life.operations[at] = { ...operation, startMs: first.startMs };
@@ -132,7 +131,7 @@ export class LifeClients {
     }
   }
 
-  /** What is written down of it; of one that surely was not done, nothing. */
+  /** Makes a call and records it, unless it certainly had no effect. */
   async #call(
     life: Life,
     call: LifeCall,
@@ -192,7 +191,7 @@ function outcomeOf(call: LifeCall, life: Life, { status, body }: Reply): LifeOut
       if (call === "retry-dead" || call === "drop-dead") {
         return { kind: body.ids?.includes(life.id ?? "") === true ? "done" : "refused" };
       }
-      // How a known task stands comes with the answer, and may be older than it.
+      // The response to a duplicate submission may contain a stale task state.
       if (call === "submit") return { kind: "seen", states: ANY };
       return call === "read" ? { kind: "seen", states: [stateOf(body.status)] } : { kind: "done" };
     case 404:

@@ -1,5 +1,5 @@
-// What a machine does to nodes beside ending and freezing them: clocks that are set, and a second process
-// on a data folder, as two containers on one volume make it.
+// Injects machine-level faults: clock jumps, and a second process on a node's data folder, as with two
+// containers on one volume.
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -18,7 +18,7 @@ export type MachineFault = (typeof MACHINE_FAULTS)[number];
 const HOUR_MS = 3_600_000;
 const JUMPS_MS = [-60_000, -HOUR_MS, 5_000, HOUR_MS, 24 * HOUR_MS, 400 * 24 * HOUR_MS];
 const WRONG_MS = { min: 200, max: 5_000 };
-/** By then a second process has been refused, or has taken the place of one that was killed. */
+/** Time for a second process to be rejected, or to replace one that was killed. */
 const SECOND_MS = 8_000;
 
 const clockModule = pathToFileURL(path.join(packageRoot, "test/support/moved-clock.mjs")).href;
@@ -35,7 +35,7 @@ export class MachineFaults {
     this.environment = { ...environment, ...clocks };
   }
 
-  /** Does it to a node, and resolves when it is over. */
+  /** Injects a fault into a node, and resolves when the fault is over. */
   async injectFault(
     fault: MachineFault,
     mesh: MeshProcess,
@@ -53,7 +53,7 @@ export class MachineFaults {
     rmSync(this.#clocks, { recursive: true, force: true });
   }
 
-  /** @param apart in a container of its own, which sees no other process */
+  /** @param apart whether to run it in its own PID namespace, like a container */
   async #startSecond(mesh: MeshProcess, id: string, apart: boolean): Promise<void> {
     const [port = 0] = await freePorts(1);
     const node = ["node", "--id", id, "--port", String(port), "--config", mesh.configFile];

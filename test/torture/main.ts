@@ -1,5 +1,5 @@
-// `npm run torture -- --minutes N --seed S`: hurts a mesh of processes at random and reports whether it
-// kept its promises.
+// `npm run torture -- --minutes N --seed S` injects random faults into a mesh of processes and reports violated
+// guarantees.
 import { print, readFlags, refuse } from "../support/command-flags.js";
 import { withProgress } from "../../src/cli/terminal/progress.js";
 import { type Fault, FAULTS } from "./faults.js";
@@ -8,7 +8,7 @@ import { PROXIES } from "./proxy-front.js";
 import { GROUP_FAULTS } from "./redis-faults.js";
 import { torture } from "./torture.js";
 
-/** Violations that are told; the rest is counted. */
+/** Maximum number of violations to print. The rest are only counted. */
 const MAX_SHOWN = 10;
 
 const USAGE =
@@ -53,7 +53,7 @@ function faultsOf(usual: readonly Fault[]): readonly Fault[] {
   return faults.filter(isFault);
 }
 
-/** Runs with seeds that follow one another. */
+/** Checks histories for consecutive seeds. */
 async function checkHistories(): Promise<void> {
   const first = number("seed", values.seed ?? String(Date.now() % 2 ** 31), 0, 2 ** 32 - 1);
   const runs = number("runs", values.runs, 1, 10_000);

@@ -1,4 +1,4 @@
-// Hurts the one Redis that `up` has started, and starts again when it is gone.
+// Injects faults into the single Redis that `up` starts and restarts.
 import { rmSync } from "node:fs";
 import path from "node:path";
 import type { Prng } from "../simulation/prng.js";
@@ -35,7 +35,7 @@ export class OwnRedis implements TorturedRedis {
       case "flush-redis":
         return flush(url);
       case "wipe-redis":
-        // The files of a process that runs go on to exist for it alone.
+        // The running process keeps its open files until it is killed.
         for (const name of ["appendonlydir", "dump.rdb"]) {
           const file = path.join(this.#mesh.dataDir, "redis", name);
           rmSync(file, { recursive: true, force: true, maxRetries: 5 });
@@ -49,7 +49,7 @@ export class OwnRedis implements TorturedRedis {
     return fault !== "freeze-redis";
   }
 
-  /** `up` sees to it. */
+  /** `up` restarts Redis automatically. */
   whole(): Promise<void> {
     return Promise.resolve();
   }

@@ -1,10 +1,10 @@
-// What can be done to the Redis of a torture: one server that `up` starts, or a group with sentinels.
+// Defines the Redis faults of a torture run, for a single server that `up` starts or a group with sentinels.
 import { setTimeout as pause } from "node:timers/promises";
 import { Redis } from "ioredis";
 import type { Prng } from "../simulation/prng.js";
 
 export const REDIS_FAULTS = ["kill-redis", "freeze-redis", "flush-redis", "wipe-redis"] as const;
-/** They need a group: without one nobody takes the place of a server that is gone. */
+/** These faults need a group, so that a replica can take over. */
 export const GROUP_FAULTS = ["fail-over-redis", "promote-replica", "stale-primary"] as const;
 
 export type GroupFault = (typeof GROUP_FAULTS)[number];
@@ -12,25 +12,25 @@ export type RedisFault = (typeof REDIS_FAULTS)[number] | GroupFault;
 
 export const FREEZE_MS = { min: 500, max: 6_000 };
 
-/** How often the sentinels made another server the primary, and what that one lacked. */
+/** Counts failovers and how far the new primary lagged. */
 export interface Failovers {
-  /** By whatever reason. */
+  /** All failovers, whatever their cause. */
   readonly promotions: number;
-  /** Those of `fail-over-redis` of which it is known how far both servers were. */
+  /** Failovers from `fail-over-redis` in which both servers' applied indexes were measured. */
   readonly compared: number;
-  /** Of these, how often the new primary lacked entries that the old one had. */
+  /** Number of those in which the new primary lacked entries that the old one had. */
   readonly lacking: number;
-  /** Log entries that one of them lacked at most. */
+  /** Largest number of log entries that a new primary lacked. */
   readonly mostLacking: number;
 }
 
-/** A Redis that is hurt. */
+/** A Redis that faults can be injected into. */
 export interface TorturedRedis {
-  /** Does it, and resolves when it has healed as far as it does by itself. */
+  /** Injects a fault, and resolves once it is lifted. Redis may still be recovering. */
   injectFault(fault: RedisFault): Promise<void>;
-  /** Whether Redis may lack what it had: the ends of tasks that it alone knew. */
+  /** Whether the fault may lose data, such as task outcomes that only Redis held. */
   mayLose(fault: RedisFault): boolean;
-  /** Resolves when nothing is left of what was done to it. */
+  /** Resolves once Redis has recovered from all faults. */
   whole(): Promise<void>;
   failovers(): Promise<Failovers | undefined>;
 }
@@ -43,7 +43,7 @@ export function pauseWithin(random: Prng, { min, max }: typeof FREEZE_MS): Promi
   return pause(random.between(min, max));
 }
 
-/** @throws Error where it is down already */
+/** @throws Error if Redis is already down */
 export async function flush(url: string): Promise<void> {
   const redis = new Redis(url, {
     lazyConnect: true,

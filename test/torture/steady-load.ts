@@ -1,11 +1,11 @@
-// Submissions at a steady rate, whatever happens to the mesh: what was acknowledged is remembered,
-// what was not is the caller's loss and may or may not be there.
+// Submits tasks at a steady rate regardless of faults, and records the acknowledged ones. An unacknowledged
+// task may or may not exist.
 import { setTimeout as pause } from "node:timers/promises";
 import type { Prng } from "../simulation/prng.js";
 import type { BatchView, MeshHttp } from "../support/mesh-http.js";
 
 const BATCH_ITEMS = 30;
-/** Batches under way; a mesh that answers none is not asked for more. */
+/** Maximum batches in flight, so that an unresponsive mesh gets no more. */
 const MAX_UNDER_WAY = 20;
 const MAX_RUN_MS = 300;
 /** One task per batch outlasts a takeover. Shorter ones finish before they could have a second owner. */
@@ -31,7 +31,7 @@ export class SteadyLoad {
   readonly #random: Prng;
   readonly #perSecond: number;
   readonly acknowledged = new Set<string>();
-  /** Refusals by their code, and calls that got no answer. */
+  /** Counts of rejections by code, and of calls without a response. */
   readonly refused: Record<string, number> = {};
   #underWay = 0;
   #stopped = false;
@@ -47,7 +47,7 @@ export class SteadyLoad {
     this.#running ??= this.#run();
   }
 
-  /** Resolves when every batch under way is answered. */
+  /** Resolves when every in-flight batch has returned. */
   async stop(): Promise<void> {
     this.#stopped = true;
     await this.#running;

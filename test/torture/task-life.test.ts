@@ -1,4 +1,5 @@
-// The check of histories sees each kind of breach that meshes have shown, and takes what is possible.
+// Tests that the history checker detects each kind of violation seen in real meshes, and accepts valid
+// histories.
 import { expect, test } from "vitest";
 import { impossibleIn, type LifeCall, type LifeOperation, type LifeOutcome } from "./task-life.js";
 
@@ -10,7 +11,7 @@ const cancelled: LifeOutcome = { kind: "seen", states: ["cancelled"] };
 const live: LifeOutcome = { kind: "seen", states: ["live"] };
 const dead: LifeOutcome = { kind: "seen", states: ["dead"] };
 
-/** Calls that follow one another. */
+/** Builds a history of sequential calls. */
 const inTurn = (...calls: readonly (readonly [LifeCall, LifeOutcome])[]): LifeOperation[] =>
   calls.map(([call, outcome], at) => ({
     call,
@@ -59,7 +60,7 @@ test.each<[string, LifeOperation[], "completed" | "dead"]>([
     inTurn(["submit", done], ["cancel", done], ["cancel", done]),
     "completed",
   ],
-])("%s is seen", (_what, history, endsAs) => {
+])("%s is detected", (_what, history, endsAs) => {
   expect(impossibleIn(history, endsAs)).toBeDefined();
 });
 
@@ -85,6 +86,6 @@ test.each<[string, LifeOperation[], "completed" | "dead"]>([
     ],
     "completed",
   ],
-])("%s is possible", (_what, history, endsAs) => {
+])("%s is accepted", (_what, history, endsAs) => {
   expect(impossibleIn(history, endsAs)).toBeUndefined();
 });

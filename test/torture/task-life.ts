@@ -1,31 +1,34 @@
-// A task's life as clients may see it, and whether what they saw of one was possible: each call took effect
-// at one moment between its start and its end (linearizability; Wing and Gong 1993, with Lowe's memory of
-// the configurations that were searched). A task ends by itself at any time, so that a configuration
-// holds every state in which it may be by then.
+// Models a task's life cycle as clients see it, and checks whether a history is linearizable: each call took
+// effect at one instant between its start and its end (Wing and Gong 1993, with Lowe's cache of searched
+// configurations). A task can finish at any time without a call, so a configuration holds every state that it
+// may be in.
 
 export type LifeState = "absent" | "live" | "completed" | "dead" | "cancelled" | "removed";
 
 export type LifeCall = "submit" | "read" | "cancel" | "retry" | "retry-dead" | "drop-dead";
 
-/** What a client did, and what it was told. */
+/** A client's call and its outcome. */
 export interface LifeOperation {
   readonly call: LifeCall;
   readonly startMs: number;
-  /** Infinity where nobody knows whether it was done: at any later time, or never. */
+  /** Infinity if the outcome is unknown. The call may then take effect at any later time, or never. */
   readonly endMs: number;
   readonly outcome: LifeOutcome;
 }
 
 export type LifeOutcome =
-  /** Of a read and of a submission that was known: as which the task was shown. */
+  /** The possible states that a read or a duplicate submission reported. */
   | { readonly kind: "seen"; readonly states: readonly LifeState[] }
   /** It took effect. */
   | { readonly kind: "done" }
-  /** The task was as it can have no effect on: of an ended task's cancellation, and the like. */
+  /** The call had no effect in the task's state, such as cancelling a finished task. */
   | { readonly kind: "refused" }
   | { readonly kind: "unknown" };
 
-/** Undefined: possible. Else the operation that has no place, in the attempt that got furthest. */
+/**
+ * Returns undefined if the history is linearizable. Otherwise returns the operation that blocked the longest
+ * attempt.
+ */
 export function impossibleIn(
   operations: readonly LifeOperation[],
   endsAs: "completed" | "dead",
@@ -44,7 +47,7 @@ const STATES: readonly LifeState[] = [
 ];
 const bit = (state: LifeState): number => 1 << STATES.indexOf(state);
 
-/** State behind the call; undefined where it cannot have had this outcome in this state. */
+/** Returns the state after the call, or undefined if its outcome is impossible in this state. */
 function behind(state: LifeState, { call, outcome }: LifeOperation): LifeState | undefined {
   const changed = changeOf(call, state);
   switch (outcome.kind) {
@@ -59,7 +62,7 @@ function behind(state: LifeState, { call, outcome }: LifeOperation): LifeState |
   }
 }
 
-/** What the call makes of a task in this state; undefined: nothing. */
+/** Returns the state that the call produces, or undefined if it changes nothing. */
 function changeOf(call: LifeCall, state: LifeState): LifeState | undefined {
   switch (call) {
     case "read":
@@ -93,7 +96,7 @@ class Search {
     return this.#from(new Set(), this.#withEnds(bit("absent")));
   }
 
-  /** @param done operations that have their place */
+  /** @param done the operations that are already linearized */
   #from(done: ReadonlySet<number>, states: number): boolean {
     const open = this.#operations.flatMap((_, at) => (done.has(at) ? [] : at));
     const mustEnd = open.filter((at) => this.#operations[at]?.endMs !== Infinity);

@@ -1,4 +1,4 @@
-// Entry of `npm run torture`: runs its main file as it is.
+// Entry point of `npm run torture`. Runs main.ts without a build.
 import { runnerImport } from "vite";
 
 await runnerImport(new URL("main.ts", import.meta.url).pathname);

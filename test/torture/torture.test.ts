@@ -1,5 +1,5 @@
-// A short torture with another seed each time; `npm run torture` is the long one, which has a group of
-// Redis servers as well: its failovers take longer than this is to last.
+// A short torture run with a new seed each time. It omits the Redis group faults of `npm run torture`, because
+// a failover takes longer than this test.
 import { expect, test } from "vitest";
 import { FAULTS } from "./faults.js";
 import { isGroupFault } from "./redis-faults.js";

@@ -1,5 +1,5 @@
-// A mesh of processes under steady load, hurt at random for a while, healed, and held to its promises:
-// each acknowledged task reached exactly one end, none is lost, and no two handlers had one at a time.
+// Runs a mesh of processes under steady load and random faults, heals it and checks its guarantees: every
+// acknowledged task finished exactly once, none was lost, and no task had two handlers at a time.
 import { setTimeout as pause } from "node:timers/promises";
 import { Prng } from "../simulation/prng.js";
 import { byPlace, EventClient } from "../support/event-client.js";
@@ -22,9 +22,9 @@ import { workedOff } from "./worked-off.js";
 
 /** Longest pause between two faults. */
 const MAX_PAUSE_MS = 2_500;
-/** Of each node: enough to work off what an outage leaves while the load goes on. */
+/** Slots per node. Enough to clear the backlog of an outage while the load continues. */
 const SLOTS = 60;
-/** Applications that run some of the tasks. */
+/** Number of external workers, which run some of the tasks. */
 const WORKERS = 2;
 /** From a quick restart, to an outage after which the leader releases the workers' tasks. */
 const PROXY_DOWN_MS = [50, 50, 1_000, 3_000, 7_000];
@@ -34,31 +34,30 @@ export interface TortureOptions {
   readonly durationMs: number;
   readonly nodes: number;
   readonly perSecond: number;
-  /** With TLS and tokens. Default: no. */
+  /** Whether to use TLS and tokens. Default false. */
   readonly secured?: boolean;
   /** Workers and clients go through it, and it restarts before every other fault. Default: none. */
   readonly proxy?: ProxyKind | undefined;
-  /** Where one of them needs a group of Redis servers, there is one. */
+  /** A Redis group is started if any of these faults needs one. */
   readonly faults: readonly Fault[];
-  /** Told as it goes. */
+  /** Receives progress lines. */
   readonly say: (line: string) => void;
 }
 
 export interface TortureReport {
   readonly acknowledged: number;
   readonly refused: Readonly<Record<string, number>>;
-  /** Tasks that workers of applications have completed. */
+  /** Number of tasks that external workers completed. */
   readonly byWorkers: number;
   /** Attempts by outcome: shows whether the faults caused any takeovers. */
   readonly attempts: Readonly<Record<string, number>>;
   readonly faults: Readonly<Record<string, number>>;
-  /** Of a group of Redis servers. */
+  /** Undefined without a Redis group. */
   readonly failovers: Failovers | undefined;
-  /** How long after the last fault all was done, in milliseconds. */
+  /** Time from the last fault until all tasks had finished. */
   readonly healedMs: number;
-  /** What was promised and not kept, a line each. */
   readonly violations: readonly Violation[];
-  /** What the handlers of a task wrote down, a line each. */
+  /** Returns a task's journal events, one per line. */
   readonly story: (id: string) => readonly string[];
 }
 
@@ -78,7 +77,7 @@ async function tortureWith(
   const random = new Prng(seed);
   const journal = new Journal();
   const machine = new MachineFaults({ JOURNAL_FOLDER: journal.folder });
-  // Where the log has let go of its beginning, a Redis that lost writes is restored from a snapshot.
+  // With a compacted log, a Redis that lost writes is restored from a snapshot.
   const raft = random.chance(0.5) ? COMPACTING : {};
   const mesh = await MeshProcess.start({
     nodes,
@@ -102,7 +101,7 @@ async function tortureWith(
     front = proxy && (await ProxyFront.start(proxy, mesh));
     workers = await ApplicationWorkers.start(WORKERS, mesh, journal, front?.grpc.address);
     await waitFor("the events are open", () => client.isOpen);
-    // Each draws from a stream of its own: how fast the load goes does not change the faults.
+    // Separate random streams keep the faults independent of the load's speed.
     const chance = random.fork("faults");
     const load = new SteadyLoad(
       front?.submitters ?? [overHttp(mesh.http)],
@@ -122,7 +121,7 @@ async function tortureWith(
       await pause(chance.below(MAX_PAUSE_MS));
       const fault = chance.pick(faults) ?? "kill-node";
       say(`${load.acknowledged.size} acknowledged, ${client.told.length} changes told: ${fault}`);
-      // One that finds what it would hurt gone already has been outrun by another.
+      // A fault can fail because an earlier one has already killed its target.
       await faultInjection.injectFault(fault).catch((error: unknown) => {
         if (error instanceof FaultRefused) throw error;
         say(`${fault}: ${String(error)}`);
@@ -178,12 +177,12 @@ function countOutcomes(records: ReadonlyMap<string, TaskView>): Record<string, n
   return counts;
 }
 
-/** Ids of nodes have no `~`. */
+/** Node ids contain no `~`. */
 function isByWorker({ status, workerId }: TaskView): boolean {
   return status === "completed" && workerId?.includes("~") === true;
 }
 
-/** Acknowledged tasks that did not reach the end that they should have. */
+/** Returns the acknowledged tasks that did not complete. */
 function lost(
   acknowledged: ReadonlySet<string>,
   records: ReadonlyMap<string, TaskView>,
@@ -196,7 +195,8 @@ function lost(
   for (const id of acknowledged) {
     const record = records.get(id);
     if (record?.status === "completed") continue;
-    // The record of what has ended is Redis's alone: with it the end is forgotten, not the task.
+    // Only Redis holds a finished task's record, so data loss can remove the record of a task that did
+    // complete.
     if (record === undefined && lossy && (told.has(id) || journaled.hasEnded(id))) continue;
     found.push({ id, what: `acknowledged, and ${record?.status ?? "nowhere to be found"}` });
   }
@@ -204,8 +204,8 @@ function lost(
 }
 
 /**
- * Ends of which the reader of the events does not hear. Where it was told that changes are missing, these may be
- * any but the last.
+ * Returns the completions that the event stream did not deliver. After a stream reset, only the last one is
+ * required.
  */
 async function notTold(
   records: ReadonlyMap<string, TaskView>,
@@ -227,7 +227,7 @@ async function notTold(
   return missing().map(({ id }) => ({ id, what: "completed, and its end was never told" }));
 }
 
-/** Tasks with more than one end, or whose changes were told twice or out of order. */
+/** Returns the tasks that completed more than once, or whose events were duplicated or out of order. */
 function twice(records: ReadonlyMap<string, TaskView>, client: EventClient): Violation[] {
   const found: Violation[] = [];
   for (const { id, history } of records.values()) {

@@ -1,18 +1,18 @@
-// The end of a run: what has piled up is worked off.
+// Waits for the backlog to drain at the end of a run.
 import type { MeshHttp } from "../support/mesh-http.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** In which something must have ended. */
+/** At least one task must finish within this time. */
 const PROGRESS_MS = 120_000;
 const SAY_MS = 5_000;
-/** Entries. A Redis that is filled again tells how it was long ago. */
+/** Maximum Redis lag in entries. A Redis that is being rebuilt reports stale counts. */
 const MAX_BEHIND = 1_000;
 
 /**
- * Resolves when nothing waits or runs any more. How long that takes is up to the machine, which may have to run a
- * hundred thousand handlers yet: what counts is that they become fewer.
- * @param say told how many are left, every few seconds
- * @throws Error where they do not
+ * Resolves when no task is waiting or running. It requires only steady progress, because the machine may still
+ * have to run a hundred thousand handlers.
+ * @param say receives the number of remaining tasks every few seconds
+ * @throws Error if the number stops falling
  */
 export async function workedOff(http: MeshHttp, say: (line: string) => void): Promise<void> {
   let saidAtMs = performance.now();

@@ -1,4 +1,4 @@
-// What a handler is given: an object that may be spread, wrapped and inherited from, and that costs little.
+// Tests that a handler's context can be spread, proxied and inherited from, and is cheap to create.
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { describe, expect, test } from "vitest";
@@ -14,7 +14,7 @@ describe("the context of a handler", () => {
     ["spread into another object", (context) => ({ ...context })],
     ["inherited from", (context) => Object.create(context) as HandlerContext],
     ["behind a proxy", (context) => new Proxy(context, {})],
-  ])("shows its signal %s", (_, wrapped) => {
+  ])("exposes its signal %s", (_, wrapped) => {
     const order = new StopOrder();
     const { signal } = wrapped(contextOf(order));
 
@@ -23,7 +23,7 @@ describe("the context of a handler", () => {
     expect(signal.reason).toMatchObject({ reason: "cancelled" });
   });
 
-  test("is a plain object to V8, which keeps one with an accessor of its own for far longer", () => {
+  test("has fast properties in V8, which retains objects with their own accessors far longer", () => {
     setFlagsFromString("--allow-natives-syntax");
     const isFast = runInNewContext("(context) => %HasFastProperties(context)") as (
       context: HandlerContext,

@@ -34,29 +34,29 @@ describe("built-in handlers", () => {
     [{ a: [1, null] }, 'Processed: {"a":[1,null]}'],
     [null, "Processed: null"],
     [42, "Processed: 42"],
-  ])("process answers with the text of %j", async (data, output) => {
+  ])("process returns the text of %j", async (data, output) => {
     expect(await runBuiltin("process", data)).toEqual({ output });
   });
 
-  test("sleep ends by itself", async () => {
+  test("sleep finishes after its duration", async () => {
     expect(await runBuiltin("sleep", { ms: 1 })).toEqual({ sleptMs: 1 });
   });
 
-  test("sleep ends at once when it is told to stop", async () => {
+  test("sleep stops immediately when it is aborted", async () => {
     const controller = new AbortController();
     const sleeping = runBuiltin("sleep", { ms: 86_400_000 }, { signal: controller.signal });
     controller.abort(new AttemptAborted("cancelled"));
     await expect(sleeping).rejects.toThrow();
   });
 
-  test("fail fails as often as it is asked to, then succeeds", async () => {
+  test("fail fails the requested number of times, then succeeds", async () => {
     const data = { times: 2 };
     await expect(runBuiltin("fail", data, { attempt: 1 })).rejects.toThrow("attempt 1 failed");
     await expect(runBuiltin("fail", data, { attempt: 2 })).rejects.toThrow("attempt 2 failed");
     expect(await runBuiltin("fail", data, { attempt: 3 })).toEqual({ attempts: 3 });
   });
 
-  test("cpu lets the event loop turn between its slices", async () => {
+  test("cpu yields to the event loop between slices", async () => {
     let turns = 0;
     let over = false;
     const count = (): void => {
@@ -76,7 +76,7 @@ describe("built-in handlers", () => {
     }
   });
 
-  test("cpu stops when it is told to", async () => {
+  test("cpu stops when it is aborted", async () => {
     const controller = new AbortController();
     const burning = runBuiltin("cpu", { ms: 86_400_000 }, { signal: controller.signal });
     setImmediate(() => controller.abort(new AttemptAborted("lease-lost")));
@@ -90,7 +90,7 @@ describe("built-in handlers", () => {
     ["cpu", [], "data.ms is missing"],
     ["fail", {}, "data.times is missing"],
     ["fail", { times: 1e9 }, "data.times must be"],
-  ])("%s refuses %j for good and names the field", async (type, data, message) => {
+  ])("%s rejects %j as non-retryable and names the field", async (type, data, message) => {
     const error = await runBuiltin(type, data).catch((thrown: unknown) => thrown);
     expect(error).toBeInstanceOf(NonRetryableError);
     expect((error as Error).message).toContain(message);

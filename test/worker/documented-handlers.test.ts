@@ -1,4 +1,4 @@
-// The modules that the documents show load, and their handlers give what they say.
+// Tests that the handler modules in the documentation load and return the documented results.
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -17,7 +17,7 @@ afterAll(() => rm(folder, { recursive: true, force: true }));
 
 const root = new URL("../../", import.meta.url);
 
-/** What the handler of a type gives that the module of a document exports. */
+/** Runs a handler from the tasks.mjs that a document shows, and returns its result. */
 async function run(document: string, type: string, data: unknown): Promise<unknown> {
   const text = await readFile(new URL(document, root), "utf8");
   const source = /```js\n(\/\/ tasks\.mjs.*?)```/s.exec(text)?.[1];

@@ -11,14 +11,14 @@ import { assignmentOf, benchWith, turns } from "./support.js";
 afterEach(() => void vi.restoreAllMocks());
 
 const bare = Object.create(null) as Error;
-/** An array in an array, and so on. */
+/** Builds arrays nested `levels` deep. */
 const nested = (levels: number): unknown => (levels === 0 ? 0 : [nested(levels - 1)]);
 const noError = "text" as unknown as Error;
 
-/** What handlers throw that are not checked as strictly as this file is. */
+/** Casts any value to Error, because untyped handlers can throw anything. */
 const thrownAs = (value: unknown): Error => value as Error;
 
-/** Whatever is read of it throws. */
+/** Returns a revoked proxy, which throws on every access. */
 function revoked(target: object = {}): object {
   const { proxy, revoke } = Proxy.revocable(target, {});
   revoke();
@@ -41,7 +41,7 @@ function hostile(): object {
 }
 
 describe("Executor: outcomes", () => {
-  test("reports a handler's result as JSON with its fence and times, though the clock was set meanwhile", async () => {
+  test("reports a JSON result with its fence and times, even if the wall clock jumps", async () => {
     const wallMs = [1_000, 3_600_250];
     const monotonicMs = [70, 320];
     vi.spyOn(own, "elapsedMs").mockImplementation(() => monotonicMs.shift() ?? 0);
@@ -64,7 +64,7 @@ describe("Executor: outcomes", () => {
     expect(executor.counts()).toEqual({ running: 0, waiting: 0, completed: 1, failed: 0 });
   });
 
-  test("does not start a handler within the call that hands out the assignment", async () => {
+  test("does not start a handler synchronously", async () => {
     let started = false;
     const { executor, reports } = benchWith({ mark: () => (started = true) });
     executor.run(assignmentOf("mark"));
@@ -98,7 +98,7 @@ describe("Executor: outcomes", () => {
       "circular",
     ],
     ["a result over the bound", () => "x".repeat(200), "202 bytes"],
-  ])("fails for good on %s as a result", async (_name, handler, text) => {
+  ])("fails without a retry if the result is %s", async (_name, handler, text) => {
     const { executor, reports } = benchWith({ h: handler }, { maxResultBytes: 100 });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => {
@@ -131,7 +131,7 @@ describe("Executor: outcomes", () => {
       "undefined",
     ],
     ["rejects with an object that has no prototype", () => Promise.reject(bare), "NonError", "{}"],
-  ])("reports a retryable failure where a handler %s", async (_name, handler, name, message) => {
+  ])("reports a retryable failure if a handler %s", async (_name, handler, name, message) => {
     const { executor, reports } = benchWith({ h: handler });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => {
@@ -158,7 +158,7 @@ describe("Executor: outcomes", () => {
   test.each([
     ["half a character", ["\ud800"], "the handler's result.0 contains an unpaired surrogate"],
     ["no end of nesting", nested(101), "is nested more than 100 levels deep"],
-  ])("refuses a result with %s", async (_what, value, said) => {
+  ])("rejects a result with %s", async (_what, value, said) => {
     const { executor, reports } = benchWith({ h: () => value });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
@@ -187,7 +187,7 @@ describe("Executor: outcomes", () => {
     ]);
   });
 
-  test("takes an error named NonRetryableError as final, whichever class it is of", async () => {
+  test("does not retry an error named NonRetryableError, whatever its class", async () => {
     const { executor, reports } = benchWith({
       ours: () => Promise.reject(new NonRetryableError("bad")),
       theirs: () => Promise.reject(Object.assign(new Error("bad"), { name: "NonRetryableError" })),
@@ -221,7 +221,7 @@ describe("Executor: outcomes", () => {
       "Odd",
       "no class",
     ],
-  ])("describes whatever is thrown: %s", async (_name, thrown, name, message) => {
+  ])("describes any thrown value: %s", async (_name, thrown, name, message) => {
     const { executor, reports } = benchWith({ h: () => Promise.reject(thrownAs(thrown())) });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
@@ -246,7 +246,7 @@ describe("Executor: outcomes", () => {
       }),
       "cannot be read",
     ],
-  ])("describes a result that cannot be kept: %s", async (_name, result, text) => {
+  ])("describes a result that cannot be stored: %s", async (_name, result, text) => {
     const { executor, reports } = benchWith({ h: result });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => expect(reports).toHaveLength(1));
@@ -255,7 +255,7 @@ describe("Executor: outcomes", () => {
     expect(outcome.value.error?.message).toContain(text);
   });
 
-  test("keeps the stacks of an error's causes, each within its share", async () => {
+  test("keeps the stacks of an error's causes, each truncated to its share", async () => {
     const innermost = new RangeError("innermost");
     const error = new Error("outer", { cause: new Error("middle", { cause: innermost }) });
     error.stack = `Error: outer\n${"    at somewhere\n".repeat(10_000)}`;
@@ -273,7 +273,7 @@ describe("Executor: outcomes", () => {
     ]);
   });
 
-  test("bounds an error's texts", async () => {
+  test("truncates an error's message and stack", async () => {
     const huge = new Error("m".repeat(100_000));
     const { executor, reports } = benchWith({ h: () => Promise.reject(huge) });
     executor.run(assignmentOf("h"));
@@ -284,7 +284,7 @@ describe("Executor: outcomes", () => {
     expect(outcome.value.error?.stack.length).toBeLessThanOrEqual(MAX_ERROR_STACK_LENGTH);
   });
 
-  test("fails for good where the data is not JSON", async () => {
+  test("fails without a retry if the data is not JSON", async () => {
     const { executor, reports } = benchWith({ h: () => 1 });
     executor.run(assignmentOf("h", { dataJson: "{" }));
     await vi.waitFor(() => {

@@ -19,7 +19,7 @@ afterEach(() => {
 });
 
 describe("Executor: slots", () => {
-  test("runs no more handlers at a time than it has slots, the others in order", async () => {
+  test("runs at most one handler per slot, and queues the rest in order", async () => {
     const gates = new Map<unknown, ReturnType<typeof deferred<string>>>();
     const order: unknown[] = [];
     const { executor, reports } = benchWith({
@@ -40,7 +40,7 @@ describe("Executor: slots", () => {
     await executor.stop(0);
   });
 
-  test("hands back what does not fit among those that wait", () => {
+  test("hands back tasks beyond its waiting limit", () => {
     const { executor, reports } = benchWith({ never }, { slots: 1 });
     for (let n = 0; n <= MAX_WAITING_PER_SLOT; n += 1) {
       executor.run(assignmentOf("never", { taskId: `t${n}` }));
@@ -59,7 +59,7 @@ describe("Executor: slots", () => {
     });
   });
 
-  test("runs an assignment once although it is given twice", async () => {
+  test("runs a duplicate assignment only once", async () => {
     let runs = 0;
     const { executor, reports } = benchWith({ count: () => (runs += 1) });
     executor.run(assignmentOf("count"));
@@ -89,9 +89,9 @@ describe("Executor: slots", () => {
   });
 });
 
-describe("Executor: taking away", () => {
+describe("Executor: aborts", () => {
   test.each(["cancelled", "lease-lost", "superseded"] as const)(
-    "tells a handler that it was %s, and reports nothing of what it does then",
+    "aborts a handler with reason %s, and ignores its later result",
     async (reason) => {
       let seen: unknown;
       const gate = deferred<string>();
@@ -136,7 +136,7 @@ describe("Executor: taking away", () => {
     expect(reports).toEqual([]);
   });
 
-  test("leaves a task alone when asked with another fence", async () => {
+  test("ignores an abort with a different fence", async () => {
     const { executor } = benchWith({ never });
     executor.run(assignmentOf("never"));
     expect(executor.abort("t1", 8, "cancelled")).toBe(false);
@@ -145,7 +145,7 @@ describe("Executor: taking away", () => {
     expect(executor.abort("t1", 7, "cancelled")).toBe(true);
   });
 
-  test("never starts a task that was taken away while it waited", async () => {
+  test("never starts a task that was aborted while it waited", async () => {
     let runs = 0;
     const { executor, reports } = benchWith({ h: () => (runs += 1) });
     executor.run(assignmentOf("h"));
@@ -154,7 +154,7 @@ describe("Executor: taking away", () => {
     expect([runs, reports.length]).toEqual([0, 0]);
   });
 
-  test("goes on where an abort listener of a handler throws nothing but the handler ignores it", async () => {
+  test("frees the slot of a handler that ignores its abort", async () => {
     const { executor, reports } = benchWith({ never, ok: () => "ok" }, { slots: 1 });
     executor.run(assignmentOf("never", { taskId: "stuck" }));
     await vi.waitFor(() => expect(executor.counts().running).toBe(1));
@@ -164,7 +164,7 @@ describe("Executor: taking away", () => {
   });
 });
 
-describe("Executor: time", () => {
+describe("Executor: timeouts", () => {
   test("fails an attempt that takes too long, aborts it, and ignores its late result", async () => {
     vi.useFakeTimers();
     let reason: unknown;
@@ -202,7 +202,7 @@ describe("Executor: time", () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test("leaves no timer behind where attempts end, fail or are taken away in time", async () => {
+  test("leaves no timer when attempts finish, fail or are aborted before their timeout", async () => {
     vi.useFakeTimers();
     const { executor } = benchWith(
       { ok: () => 1, bad: () => Promise.reject(new Error("no")), never },
@@ -217,7 +217,7 @@ describe("Executor: time", () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test("does not cut short a timeout of more days than a timer can hold", async () => {
+  test("honours a timeout beyond the maximum timer delay", async () => {
     vi.useFakeTimers();
     const { executor, reports } = benchWith({ never });
     const thirtyDaysMs = 30 * 86_400_000;
@@ -230,7 +230,7 @@ describe("Executor: time", () => {
 });
 
 describe("Executor: progress", () => {
-  test("passes on clamped progress at a bounded rate, the last of it at the end, and none after", async () => {
+  test("forwards clamped, throttled progress, flushes the last value and ignores later ones", async () => {
     let nowMs = 0;
     vi.spyOn(own, "elapsedMs").mockImplementation(() => nowMs);
     const seen: (number | undefined)[] = [];
@@ -253,7 +253,7 @@ describe("Executor: progress", () => {
           }
         },
       },
-      // The wall clock is set back all the time.
+      // The wall clock keeps running backwards.
       { nowMs: () => -1_000 * nowMs, progress: (_id, _fence, percent) => seen.push(percent) },
     );
     executor.run(assignmentOf("h"));
@@ -265,8 +265,8 @@ describe("Executor: progress", () => {
   });
 });
 
-describe("Executor: lines of a handler", () => {
-  test("are passed on within bounds, whatever the handler hands over", async () => {
+describe("Executor: handler log lines", () => {
+  test("are forwarded within size limits, whatever the handler passes", async () => {
     const lines: LogLine[] = [];
     const cycle: Record<string, unknown> = {};
     cycle["self"] = cycle;
@@ -291,7 +291,7 @@ describe("Executor: lines of a handler", () => {
     ]);
   });
 
-  test("are so many at once and so many a second, and the others are counted", () => {
+  test("are rate limited with a burst, and dropped lines are counted", () => {
     const allowance = new LineAllowance();
     const taken = (count: number, nowMs: number): number =>
       Array.from({ length: count }, () => allowance.take(nowMs)).filter(Boolean).length;
@@ -303,7 +303,7 @@ describe("Executor: lines of a handler", () => {
 });
 
 describe("Executor: stopping", () => {
-  test("lets running handlers finish, hands back what waits, takes nothing more", async () => {
+  test("lets running handlers finish, and hands back waiting and new tasks", async () => {
     const gate = deferred<string>();
     const { executor, reports } = benchWith({ h: () => gate.promise }, { slots: 1 });
     executor.run(assignmentOf("h", { taskId: "running" }));
@@ -320,7 +320,7 @@ describe("Executor: stopping", () => {
     ]);
   });
 
-  test("aborts and hands back the handlers that outlast the grace time", async () => {
+  test("aborts and hands back handlers that outlast the grace period", async () => {
     vi.useFakeTimers();
     let reason: unknown;
     const { executor, reports } = benchWith({
@@ -344,7 +344,7 @@ describe("Executor: stopping", () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test("gives up sooner where it is stopped again with a shorter grace", async () => {
+  test("stops sooner if it is stopped again with a shorter grace period", async () => {
     vi.useFakeTimers();
     const { executor, reports } = benchWith({ h: never });
     executor.run(assignmentOf("h"));

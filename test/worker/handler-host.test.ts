@@ -1,4 +1,4 @@
-// The handlers of a user's module in their host, a thread or a process: what they do costs the node nothing.
+// Tests user handlers in a host thread or process, which isolates the node from their faults.
 import { describe, expect, test, vi } from "vitest";
 import { failureIn, hostBench, startHost } from "./host-bench.js";
 
@@ -41,11 +41,11 @@ export default {
 `;
 
 const BLOCK_MS = 1_000;
-/** Long beside what a busy machine holds up a node. */
+/** Long compared with the stalls of a node on a busy machine. */
 const LEASE_MS = 2_000;
 
-// In a thread V8 ends the whole process where a single piece of memory is larger than what is left.
-test("a host that is a process costs its node nothing where an array outgrows the heap at once", async () => {
+// In a thread, V8 terminates the whole process if one allocation exceeds the remaining heap.
+test("a host process protects its node from an array that outgrows the heap in one allocation", async () => {
   const bench = await hostBench(MODULE, { isolation: "process", heapMb: 48 });
 
   const { error } = failureIn(await bench.outcome("swells"));
@@ -63,7 +63,7 @@ test("a type's middleware wraps its handler", async () => {
 });
 
 describe.each(["thread", "process"] as const)("a handler host that is a %s", (isolation) => {
-  test("runs handlers apart from the node, with their context, and is heard before their result", async () => {
+  test("runs handlers outside the node with their context, and delivers logs and progress first", async () => {
     const bench = await hostBench(MODULE, { isolation });
 
     const where = await bench.outcome("where");
@@ -96,7 +96,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     expect(bench.lines).toMatchObject([{ level: "info", message: "hello", fieldsJson: '{"a":1}' }]);
   });
 
-  test("hears that a handler is to stop, and nothing more of it", async () => {
+  test("forwards an abort, and ignores the handler's later output", async () => {
     const bench = await hostBench(MODULE, { isolation });
     bench.start("polite");
     await bench.running();
@@ -109,7 +109,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   });
 
   test.each(["blocks", "blocks at once"])(
-    "goes on with a handler that %s; the node goes on meanwhile, and the type is named",
+    "tolerates a handler that %s without stalling the node, and reports its type",
     async (type) => {
       const bench = await hostBench(MODULE, { isolation });
       bench.start(type, { dataJson: `${BLOCK_MS}` });
@@ -126,7 +126,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     },
   );
 
-  test("that is blocked for too long is ended: the attempt says why, and the host is started again", async () => {
+  test("is restarted if it blocks for too long, and the attempt fails with the reason", async () => {
     const bench = await hostBench(MODULE, { isolation, maxBlockMs: 300 });
 
     const { error, retryable } = failureIn(await bench.outcome("forever"));
@@ -139,7 +139,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
-  test("is ended where a handler that blocks it is to stop, and no sooner", async () => {
+  test("is terminated only once a handler that blocks it is aborted", async () => {
     const bench = await hostBench(MODULE, { isolation, abortGraceMs: 200 });
     bench.start("forever");
     await bench.blocked();
@@ -150,13 +150,14 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
       timeout: 10_000,
     });
 
-    // Where the host was known to be silent already, as on a busy machine, it waited for the next one.
+    // If the host was already known to be unresponsive, as on a busy machine, the task waited for the next
+    // host.
     expect(["handedBack", "result"]).toContain(unheard?.$case);
     expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
     expect(bench.reports.map(({ taskId }) => taskId)).toEqual(["unheard", "quick"]);
   });
 
-  test("is ended by process.exit: that attempt fails and says so, another is handed back, the next one runs", async () => {
+  test("restarts after process.exit, fails that attempt and hands back the others", async () => {
     const bench = await hostBench(MODULE, { isolation });
     bench.start("polite");
     await bench.running();
@@ -177,7 +178,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   test.each([
     ["uncaught", "RangeError", /threw an uncaught exception: loose; await or catch/],
     ["unhandled", "TypeError", /caused an unhandled promise rejection: adrift; await/],
-  ])("is ended by an error at large: %s, which fails with it", async (type, name, message) => {
+  ])("restarts after an %s error, which fails its attempt", async (type, name, message) => {
     const bench = await hostBench(MODULE, { isolation });
     bench.start("polite");
     await bench.running();
@@ -190,7 +191,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
-  test("whose heap a handler fills costs that attempt alone", { timeout: 60_000 }, async () => {
+  test("fails only the attempt that fills its heap", { timeout: 60_000 }, async () => {
     const bench = await hostBench(MODULE, { isolation, heapMb: 48 });
 
     const { error } = failureIn(await bench.outcome("hungry"));
@@ -201,7 +202,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   });
 
   test(
-    "whose heap one of several fills counts each of them as lost with it",
+    "reports every attempt as lost if one of several fills its heap",
     { timeout: 60_000 },
     async () => {
       const bench = await hostBench(MODULE, { isolation, heapMb: 48 });
@@ -218,7 +219,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     },
   );
 
-  test("prints into the node's log, within bounds", async () => {
+  test("forwards console output to the node's log, up to a limit", async () => {
     const bench = await hostBench(MODULE, { isolation });
     await bench.outcome("prints");
 
@@ -227,7 +228,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     expect(bench.logged.length).toBeLessThan(2_000);
   });
 
-  test("waits for handlers that were told to stop before it ends with its node", async () => {
+  test("waits for aborted handlers before it stops with its node", async () => {
     const bench = await hostBench(MODULE, { isolation });
     bench.start("polite");
     await bench.running();
@@ -238,7 +239,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     expect(bench.logged).toEqual([]);
   });
 
-  test("gives up what it holds where its node lets the lease run out", async () => {
+  test("hands back its attempts if its node's lease expires", async () => {
     const bench = await hostBench(MODULE, { isolation });
     bench.start("polite");
     await bench.running();
@@ -251,7 +252,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     });
   });
 
-  test("keeps what it holds where it was blocked while its node went on", async () => {
+  test("keeps its attempts if it was blocked while its node renewed the lease", async () => {
     const bench = await hostBench(MODULE, { isolation });
     const granting = setInterval(() => bench.host.granted(LEASE_MS), 50);
     const outcome = await bench.outcome("blocks", { dataJson: `${LEASE_MS + BLOCK_MS}` });
@@ -271,7 +272,7 @@ describe("a handler host whose module", () => {
       "failed_to_load",
       "exited while loading it: called process.exit(4)",
     ],
-  ])("%s is refused, and says why", async (_name, source, code, text) => {
+  ])("%s is rejected with the reason", async (_name, source, code, text) => {
     await expect(startHost(source)).rejects.toMatchObject({
       name: "UserModuleError",
       code,
@@ -286,7 +287,7 @@ describe("a handler host whose module", () => {
 });
 
 describe("a handler host", () => {
-  test("lets a handler that never yields hear that it is to stop", async () => {
+  test("delivers an abort to a handler that never yields", async () => {
     const bench = await hostBench(MODULE);
     bench.start("spinning");
     await bench.running();
@@ -295,7 +296,7 @@ describe("a handler host", () => {
     expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
-  test("in a process that is killed costs the attempt in it", async () => {
+  test("fails the running attempt if its process is killed", async () => {
     const bench = await hostBench(MODULE, { isolation: "process" });
 
     const { error } = failureIn(await bench.outcome("crashes"));
@@ -304,7 +305,7 @@ describe("a handler host", () => {
     expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
-  test("that ends again and again is started later each time; its tasks are handed back, and it says so", async () => {
+  test("that keeps exiting restarts with backoff, hands back its tasks and reports why", async () => {
     const bench = await hostBench(MODULE);
     const troubles: string[] = [];
     bench.host.onStatus(() => {

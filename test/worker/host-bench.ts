@@ -1,4 +1,4 @@
-// An executor whose types are those of a module in a handler host, with what it says collected.
+// Builds an executor that runs a module in a handler host, and collects its output.
 import { existsSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -24,16 +24,16 @@ export interface HostBench {
   readonly reports: TaskReport[];
   readonly lines: LogLine[];
   readonly progress: number[];
-  /** What the node's log is told, warnings and what handlers print. */
+  /** Messages in the node's log: warnings and the handlers' console output. */
   readonly logged: string[];
   start(type: string, overrides?: Partial<TaskAssignment>): TaskAssignment;
-  /** How a task that was started has ended. */
+  /** Waits for the outcome of a started task. */
   ended(taskId: string): Promise<Outcome>;
-  /** Runs a task to its end. */
+  /** Runs a task and returns its outcome. */
   outcome(type: string, overrides?: Partial<TaskAssignment>): Promise<Outcome>;
-  /** Waits until a handler that leaves a mark beside its module, and then blocks, has begun to. */
+  /** Waits until a handler has written its marker file next to the module, just before it blocks. */
   blocked(): Promise<void>;
-  /** Waits until a handler that reports its start as progress runs, however many have. */
+  /** Waits until `count` handlers have signalled their start by reporting progress. */
   running(count?: number): Promise<void>;
 }
 
@@ -115,7 +115,7 @@ export async function hostBench(
   return { executor, host, ...told, start, ended, outcome, running, blocked };
 }
 
-/** What a task failed with. */
+/** Returns the failure in an outcome. Throws for any other outcome. */
 export function failureIn(outcome: Outcome) {
   if (outcome?.$case !== "failure") {
     throw new Error(`a failure was expected, not ${JSON.stringify(outcome)}`);

@@ -1,4 +1,4 @@
-// Whose fault the end of a host is, and what becomes of the attempts in it.
+// Tests which attempt is blamed for a host's exit, and what happens to the others.
 import { describe, expect, test } from "vitest";
 import { type HostEvidence, verdictOf } from "../../src/worker/supervision/host-verdict.js";
 import { assignmentOf } from "./support.js";
@@ -8,7 +8,7 @@ const attempts = new Map(
 );
 const EXITED = { kind: "exited", how: "its thread ended with exit code 1" } as const;
 
-/** Three attempts, of which the last one had not been started. */
+/** Returns the verdict for three attempts, of which the last had not started. */
 function verdict(evidence: Partial<HostEvidence>) {
   const { results, culprit, why } = verdictOf({
     end: EXITED,
@@ -26,8 +26,8 @@ function verdict(evidence: Partial<HostEvidence>) {
   return { told, culprit: culprit?.type, why };
 }
 
-describe("the end of a host", () => {
-  test("is charged to the attempt whose code it was, and to no other", () => {
+describe("the exit of a host", () => {
+  test("is blamed only on the attempt that caused it", () => {
     const blocked = { number: 1, forMs: 10_000 };
 
     expect(verdict({ blocked })).toEqual({
@@ -48,7 +48,7 @@ describe("the end of a host", () => {
     ["its heap was full", { end: { kind: "out-of-memory" } as const }],
     ["it ended without a word", {}],
   ])(
-    "counts each that had been started as lost where several may have been it: %s",
+    "marks every started attempt as lost if the cause is ambiguous: %s",
     (_, evidence) => {
       expect(verdict(evidence)).toMatchObject({
         told: ["lost", "lost", "given back"],
@@ -63,7 +63,7 @@ describe("the end of a host", () => {
     ["failure", {}],
     ["lost", { blocked: { number: 0, forMs: 1 } }],
     ["lost", { fallen: { number: 0, how: "threw", error: undefined } }],
-  ])("is a %s of the only one that had been started: %j", (told, evidence) => {
+  ])("is reported as %s for the only started attempt: %j", (told, evidence) => {
     expect(verdict({ ...evidence, startedThrough: 1 }).told).toEqual([
       told,
       "given back",
@@ -71,7 +71,7 @@ describe("the end of a host", () => {
     ]);
   });
 
-  test("that no attempt had been started for costs none of them anything", () => {
+  test("hands back every attempt if none had started", () => {
     expect(verdict({ startedThrough: 0 }).told).toEqual(Array(3).fill("given back"));
   });
 });

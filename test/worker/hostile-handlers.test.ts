@@ -1,5 +1,5 @@
-// Handlers that change, or take away, what their host itself lives by: they may cost the attempts in that
-// host, and nothing else.
+// Tests handlers that modify or remove what their host depends on. They may fail the attempts in that host, but
+// nothing else.
 import { describe, expect, test, vi } from "vitest";
 import { failureIn, hostBench } from "./host-bench.js";
 
@@ -81,7 +81,7 @@ export default {
 const DONE = { $case: "result", value: '"done"' };
 const QUICK = { $case: "result", value: '{"list":[1,{"a":"b"}]}' };
 
-test("one that writes into the pipe of its process to the node costs its host, and is told so", async () => {
+test("a handler that writes to its host's IPC pipe fails with a clear error", async () => {
   const bench = await hostBench(MODULE, { isolation: "process" });
 
   const { error } = failureIn(await bench.outcome("writes to the pipe"));
@@ -98,7 +98,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     "changes Promise",
     "changes clocks",
     "changes timers",
-  ])("a handler that %s changes it for handlers alone", async (type) => {
+  ])("a handler that %s does not affect the host", async (type) => {
     const bench = await hostBench(MODULE, { isolation, maxBlockMs: 5_000 });
     bench.start("waits", { dataJson: "300" });
     await bench.running();
@@ -112,7 +112,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
   });
 
   test.each(["forges", "closes its port", "removes listeners"])(
-    "one that %s is not heard by the node, and costs nothing",
+    "a handler that %s does not affect the node or other tasks",
     async (type) => {
       const bench = await hostBench(MODULE, { isolation, maxBlockMs: 5_000 });
       bench.start("waits", { dataJson: "300" });
@@ -126,7 +126,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     },
   );
 
-  test("results of hundreds of megabytes cost their tasks alone, many at a time", async () => {
+  test("concurrent results of hundreds of megabytes fail only their own tasks", async () => {
     const bench = await hostBench(MODULE, { isolation });
     const types = ["huge text", "huge buffer", "huge text", "huge buffer"];
     types.forEach((type, at) => bench.start(type, { taskId: `t${at}` }));
@@ -143,7 +143,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     expect(await bench.outcome("quick")).toEqual(QUICK);
   });
 
-  test("an error that one leaves behind is told as its own, and charged to nobody else", async () => {
+  test("an error thrown after a handler returns is attributed to it, not to other tasks", async () => {
     const bench = await hostBench(MODULE, { isolation });
     bench.start("polite");
     await bench.running();
@@ -167,7 +167,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
       "removes listeners and throws",
       /removes listeners and throws .* threw an uncaught exception.*loose/,
     ],
-  ])("one that %s fails alone, and says why", async (type, said) => {
+  ])("a handler that %s fails only its own task, with the reason", async (type, said) => {
     const bench = await hostBench(MODULE, { isolation });
     bench.start("polite");
     await bench.running();

@@ -11,7 +11,7 @@ describe("WorkerLease", () => {
     expect(lease.expiresAtMs()).toBe(Number.NEGATIVE_INFINITY);
   });
 
-  test("runs from when the keepalive was sent, not from when the answer came", () => {
+  test("starts when the keepalive was sent, not when the response arrived", () => {
     const lease = new WorkerLease();
     lease.sent(1, 1_000);
     expect(lease.granted(1, 600)).toBe(true);
@@ -20,7 +20,7 @@ describe("WorkerLease", () => {
     expect(lease.isHeld(1_600)).toBe(false);
   });
 
-  test("is not prolonged by a second answer to the same keepalive, nor by an unknown one", () => {
+  test("is not extended by a duplicate or unknown response", () => {
     const lease = new WorkerLease();
     lease.sent(1, 1_000);
     lease.granted(1, 600);
@@ -29,7 +29,7 @@ describe("WorkerLease", () => {
     expect(lease.expiresAtMs()).toBe(1_600);
   });
 
-  test("is not shortened by an answer that was overtaken", () => {
+  test("is not shortened by a response that arrives out of order", () => {
     const lease = new WorkerLease();
     lease.sent(1, 1_000);
     lease.sent(2, 1_200);
@@ -38,7 +38,7 @@ describe("WorkerLease", () => {
     expect(lease.expiresAtMs()).toBe(1_800);
   });
 
-  test("is over at once when revoked, and late grants do not bring it back", () => {
+  test("expires immediately when revoked, and late grants do not restore it", () => {
     const lease = new WorkerLease();
     lease.sent(1, 1_000);
     lease.granted(1, 600);
@@ -49,7 +49,7 @@ describe("WorkerLease", () => {
     expect(lease.isHeld(1_101)).toBe(false);
   });
 
-  test("forgets the oldest keepalives when none is answered", () => {
+  test("forgets the oldest keepalives if none gets a response", () => {
     const lease = new WorkerLease();
     for (let sequence = 1; sequence <= MAX_OUTSTANDING_KEEPALIVES + 1; sequence += 1) {
       lease.sent(sequence, sequence);
@@ -65,7 +65,7 @@ describe("WorkerLease", () => {
     );
     fc.assert(
       fc.property(keepalives, (plan) => {
-        // given keepalives that take any time to the leader and back, answers overtaking each other
+        // given keepalives with arbitrary delays in both directions, so that responses are reordered
         const lease = new WorkerLease();
         const leaseMs = 600;
         let nowMs = 0;
@@ -78,10 +78,10 @@ describe("WorkerLease", () => {
         answers.sort((a, b) => a.arrivesAtMs - b.arrivesAtMs);
         let leaderUntilMs = Number.NEGATIVE_INFINITY;
         for (const answer of answers) {
-          // when each answer comes
+          // when each response arrives
           lease.granted(answer.sequence, leaseMs);
           leaderUntilMs = Math.max(leaderUntilMs, answer.grantedAtMs + leaseMs);
-          // then the node gives up no later than the leader may
+          // then the lease expires on the node no later than on the leader
           expect(lease.expiresAtMs()).toBeLessThanOrEqual(leaderUntilMs);
         }
       }),

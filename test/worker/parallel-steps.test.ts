@@ -92,7 +92,7 @@ test("parallel branches neither lose nor duplicate children", async () => {
   expect([...task.children.values()]).toEqual(['"b1"', '"b2"', '"a1"', '"a2"']);
 });
 
-test("a run that shows life after its suspension continues in the next attempt", async () => {
+test("a run that becomes active after its suspension continues in the next attempt", async () => {
   const task = new ScriptedTask();
   const ask = vi.fn(() => "asked");
   let finishIo = (): void => undefined;

@@ -1,4 +1,4 @@
-// Newer code of a user's module, taken up while attempts run.
+// Tests reloading a user's module while attempts are running.
 import { writeFile } from "node:fs/promises";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { hostBench } from "./host-bench.js";
 
-/** `hold` runs until the file that its data names is there, and gives the version of the code that it began with. */
+/** `hold` runs until the file named by its data exists, and returns the code version that it started with. */
 const version = (name: string, more = ""): string => `
 import { existsSync } from "node:fs";
 const later = () => new Promise((resolve) => setTimeout(resolve, 5));
@@ -24,7 +24,7 @@ export default {
 const resultOf = (name: string) => ({ $case: "result", value: JSON.stringify(name) });
 
 describe.each(["thread", "process"] as const)("a handler host that is a %s", (isolation) => {
-  test("takes up newer code while what runs goes on with the code that it began with", async () => {
+  test("reloads new code while running attempts continue with the old code", async () => {
     const folder = await mkdtemp(join(tmpdir(), "taskmesh-renewed-"));
     onTestFinished(() => rm(folder, { recursive: true, force: true }));
     const userModule = join(folder, "handlers.mjs");
@@ -46,7 +46,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     expect(await bench.ended("hold")).toEqual(resultOf("first"));
   });
 
-  test("keeps the code that it has where the newer does not load", async () => {
+  test("keeps the old code if the new code fails to load", async () => {
     const folder = await mkdtemp(join(tmpdir(), "taskmesh-renewed-"));
     onTestFinished(() => rm(folder, { recursive: true, force: true }));
     const userModule = join(folder, "handlers.mjs");
@@ -61,7 +61,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
   });
 });
 
-test("a task whose type the newer code lacks is handed back while it waits", async () => {
+test("a waiting task is handed back if the new code lacks its type", async () => {
   const folder = await mkdtemp(join(tmpdir(), "taskmesh-renewed-"));
   onTestFinished(() => rm(folder, { recursive: true, force: true }));
   const userModule = join(folder, "handlers.mjs");

@@ -18,7 +18,7 @@ import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
 import { hostBench } from "./host-bench.js";
 import { assignmentOf, type Bench, benchWith, deferred, registryOfUser } from "./support.js";
 
-/** A native timer that ends only after the run has been suspended, however slow the machine is. */
+/** A native timer that fires only after the run has been suspended, however slow the machine is. */
 const LATER = `new Promise((resolve) => {
   const timer = setInterval(() => ctx.isSuspended && (clearInterval(timer), setTimeout(resolve, 100)), 20);
 })`;

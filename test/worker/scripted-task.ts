@@ -26,7 +26,10 @@ export class ScriptedTask {
 
   #fence = 0;
 
-  /** A run that has shown life is continued by the next call. The suspension omits the wake event. */
+  /**
+   * A run that became active after its suspension is continued by the next call. The suspension omits the wake
+   * event.
+   */
   async run(handler: TaskHandler, ...middleware: WorkerMiddleware[]): Promise<AttemptResult> {
     const fence = (this.#fence += 1);
     const result = await runHandler({
@@ -44,7 +47,7 @@ export class ScriptedTask {
     return { ...result, suspension: { ...result.suspension, events } };
   }
 
-  /** Ends a wait. An event's value is its name. */
+  /** Completes a wait. An event's value is its name. */
   finish(name: string, finishedAtMs = 0): void {
     const wait = this.steps.find((step) => step.name === name);
     if (wait === undefined) throw new Error(`no wait named ${name}`);

@@ -123,7 +123,7 @@ test("a catch block that misses the replayed error fails clearly, and the step d
 test.each<[string, (error: unknown) => unknown]>([
   ["rethrown", (error) => error],
   ["quoted", (error) => new Error(`mail: ${String(error)}`)],
-])("a fallback stands when another step's equal error is %s", async (_, wrap) => {
+])("a fallback is kept when another step's equal error is %s", async (_, wrap) => {
   const task = new ScriptedTask();
   const [mail, card] = [failsOnce(), failsOnce()];
   const handler: TaskHandler = async (_task, ctx) => {

@@ -1,4 +1,4 @@
-// A bench for the executor: handlers given inline, reports collected.
+// Builds an executor with inline handlers, and collects its reports.
 import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
 import type { TaskAssignment } from "../../src/worker/attempts/attempt.js";
 import { Executor, type ExecutorOptions } from "../../src/worker/attempts/executor.js";
@@ -13,14 +13,14 @@ import { ThreadPool, type ThreadPoolOptions } from "../../src/worker/threads/thr
 const nothing = (): void => undefined;
 export const silentLog: TaskLog = { debug: nothing, info: nothing, warn: nothing, error: nothing };
 
-/** Types that run in the node's own thread. */
+/** Registers types that run in the node's own thread. */
 export function registryOf(handlers: Readonly<Record<string, TaskHandler>>): HandlerRegistry {
   return createHandlerRegistry(
     new Map(Object.entries(handlers).map(([type, handler]) => [type, { place: "node", handler }])),
   );
 }
 
-/** Types of a user's module, each where it asks to run. */
+/** Registers the types of a user's module, in a thread or the host as each requests. */
 export function registryOfUser(
   types: Iterable<readonly [string, { readonly thread: boolean }]>,
 ): HandlerRegistry {
@@ -29,7 +29,7 @@ export function registryOfUser(
   );
 }
 
-/** Threads, of which none is started before it is needed. */
+/** Creates a pool that starts threads on demand. */
 export function threadPool(options: Partial<ThreadPoolOptions> = {}): ThreadPool {
   return new ThreadPool({
     maxThreads: 2,
@@ -90,7 +90,7 @@ export function deferred<T>(): { readonly promise: Promise<T>; resolve(value: T)
   return { promise, resolve: (value) => settle(value) };
 }
 
-/** Lets the event loop turn, so that whatever would still happen has happened. */
+/** Yields to the event loop a few times, so that pending callbacks run. */
 export async function turns(count = 3): Promise<void> {
   for (let turn = 0; turn < count; turn += 1) {
     await new Promise<void>((resolve) => setImmediate(resolve));

@@ -57,7 +57,7 @@ afterAll(async () => {
 interface ThreadBench extends Bench {
   readonly lines: LogLine[];
   readonly progress: number[];
-  /** Runs a task to its end: what was reported. */
+  /** Runs a task and returns its reported outcome. */
   outcome(type: string, overrides?: Parameters<typeof assignmentOf>[1]): Promise<unknown>;
 }
 
@@ -103,12 +103,12 @@ function isFree({ executor }: { readonly executor: Executor }): void {
 }
 
 describe("a handler in a thread", () => {
-  test("runs apart from the node", async () => {
+  test("runs outside the node's main thread", async () => {
     const bench = await threadBench();
     expect(await bench.outcome("where")).toMatchObject({ value: '{"isMainThread":false}' });
   });
 
-  test("is given its task and its context, and is heard before its result", async () => {
+  test("gets its task and context, and its logs and progress arrive before its result", async () => {
     const bench = await threadBench();
     const outcome = await bench.outcome("context", { fence: 12, attempt: 3, dataJson: "[1]" });
     const { value } = outcome as { readonly value: string };
@@ -134,14 +134,14 @@ describe("a handler in a thread", () => {
     ]);
   });
 
-  test("cannot flood the node with lines, and says how many are missing", async () => {
+  test("cannot flood the node with log lines, and reports how many were dropped", async () => {
     const bench = await threadBench();
     await bench.outcome("loud");
     expect(bench.lines.length).toBeLessThan(10_000);
     expect(bench.lines.at(-1)?.message).toMatch(/\d+ lines dropped/);
   });
 
-  test("fails with its own error, and for good where it says so", async () => {
+  test("fails with its own error, without a retry if that is non-retryable", async () => {
     const bench = await threadBench();
     expect(await bench.outcome("broken", { taskId: "a" })).toMatchObject({
       value: {
@@ -158,16 +158,16 @@ describe("a handler in a thread", () => {
     });
   });
 
-  test.each(["polite", "spinning"])("hears that it is to stop: %s", async (type) => {
+  test.each(["polite", "spinning"])("receives an abort: %s", async (type) => {
     const bench = await threadBench({ maxThreads: 1 });
     await untilItRuns(bench, type);
     expect(bench.executor.abort("t1", 7, "cancelled")).toBe(true);
-    // The grace is a minute: the only thread is free because the handler has ended.
+    // The grace period is a minute, so the only thread is free because the handler returned.
     expect(await bench.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
     expect(bench.reports).toHaveLength(1);
   });
 
-  test("that never stops is ended, and its thread replaced", async () => {
+  test("that never stops is terminated, and its thread is replaced", async () => {
     const bench = await threadBench({ maxThreads: 1, abortGraceMs: 50 });
     await untilItRuns(bench, "forever");
     bench.executor.abort("t1", 7, "lease-lost");
@@ -175,14 +175,14 @@ describe("a handler in a thread", () => {
     expect(await bench.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
   });
 
-  test("that never stops times out all the same", async () => {
+  test("that never stops still times out", async () => {
     const bench = await threadBench({ abortGraceMs: 50 });
     expect(await bench.outcome("forever", { timeoutMs: 100 })).toMatchObject({
       value: { timedOut: true },
     });
   });
 
-  test("that ends its thread loses its own attempt alone, but not its last words", async () => {
+  test("that exits its thread fails only its own attempt, and its last log line is kept", async () => {
     const bench = await threadBench();
     await untilItRuns(bench, "polite");
     expect(await bench.outcome("exits", { taskId: "bad" })).toMatchObject({
@@ -196,7 +196,7 @@ describe("a handler in a thread", () => {
     expect(await bench.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
   });
 
-  test("that uses up its memory loses its own attempt alone", async () => {
+  test("that runs out of memory fails only its own attempt", async () => {
     const bench = await threadBench({ heapMb: 32 });
     expect(await bench.outcome("hungry", { taskId: "bad" })).toMatchObject({
       value: {
@@ -207,14 +207,14 @@ describe("a handler in a thread", () => {
     expect(await bench.outcome("where", { taskId: "next" })).toMatchObject({ $case: "result" });
   });
 
-  test("that throws where nobody catches it fails with that error", async () => {
+  test("that throws an uncaught exception fails with that error", async () => {
     const bench = await threadBench();
     expect(await bench.outcome("uncaught")).toMatchObject({
       value: { error: { message: "loose" }, retryable: true },
     });
   });
 
-  test("that leaves an error behind is told of it; the next one in its thread is not charged", async () => {
+  test("that throws after it returns is blamed, and the next task in its thread is handed back", async () => {
     const bench = await threadBench({ maxThreads: 1 });
     await bench.outcome("throws later");
     expect(await bench.outcome("polite", { taskId: "next" })).toEqual({
@@ -223,7 +223,7 @@ describe("a handler in a thread", () => {
     });
   });
 
-  test("that signals its own process does not reach the node, and hears why", async () => {
+  test("that signals its own process fails with the reason, without affecting the node", async () => {
     const bench = await threadBench();
     expect(await bench.outcome("kills")).toMatchObject({
       value: {
@@ -232,7 +232,7 @@ describe("a handler in a thread", () => {
     });
   });
 
-  test("that changes timers changes them for handlers alone", async () => {
+  test("that replaces the global timers does not affect the runtime", async () => {
     const bench = await threadBench();
     expect(await bench.outcome("changes timers")).toMatchObject({ $case: "result" });
   });
@@ -249,7 +249,7 @@ describe("a handler in a thread", () => {
     });
   });
 
-  test("is ended with the node", async () => {
+  test("is terminated when the node stops", async () => {
     const bench = await threadBench({ abortGraceMs: 50 });
     await untilItRuns(bench, "forever");
     await bench.executor.stop(0);

@@ -26,7 +26,7 @@ async function moduleOf(source: string): Promise<string> {
 }
 
 describe("loadUserTypes", () => {
-  test("loads types, of which one replaces a built-in", async () => {
+  test("loads types, including one that replaces a built-in", async () => {
     const path = await moduleOf(
       "export default { hello: () => 'hi', process: async () => 'mine' };",
     );
@@ -38,7 +38,7 @@ describe("loadUserTypes", () => {
     expect(registry.get("nothing")).toBeUndefined();
   });
 
-  test("tells which types run in threads", async () => {
+  test("reports which types run in threads", async () => {
     const path = await moduleOf(
       "export default { here: { handler: () => 1 }, apart: { handler: () => 2, thread: true } };",
     );
@@ -76,7 +76,7 @@ describe("loadUserTypes", () => {
     ["failed_to_load", "throw new Error('broken inside');", "broken inside"],
     ["failed_to_load", "export default {", "failed to load"],
     ["failed_to_load", "import './missing.mjs';", "missing.mjs"],
-  ])("refuses a module with code %s: %s", async (code, source, text) => {
+  ])("rejects a module with code %s: %s", async (code, source, text) => {
     const path = await moduleOf(source);
     const error: unknown = await loadUserTypes(path).catch((thrown: unknown) => thrown);
     if (!(error instanceof UserModuleError)) throw new Error("a UserModuleError was expected");
@@ -93,7 +93,7 @@ describe("loadUserTypes", () => {
   test.each([
     ["export default new Promise(() => {});", "its default export is a promise"],
     ["await new Promise(() => {}); export default {};", "a top-level await has not settled"],
-  ])("gives up on what never settles: %s", async (source, text) => {
+  ])("times out on a module that never settles: %s", async (source, text) => {
     const path = await moduleOf(source);
     // Long enough for a busy machine to have read the file.
     await expect(loadUserTypes(path, 2_000)).rejects.toMatchObject({
@@ -118,7 +118,7 @@ describe("loadUserTypes", () => {
     });
   });
 
-  test("says that there is no such file", async () => {
+  test("reports a missing file", async () => {
     await expect(loadUserTypes(join(folder, "nowhere.mjs"))).rejects.toMatchObject({
       code: "not_found",
     });

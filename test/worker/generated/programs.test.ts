@@ -36,7 +36,7 @@ test.for(["native", "ES2016"])(
   },
 );
 
-test("a handler that ends after an abort has no effect", { timeout: 600_000 }, async () => {
+test("a handler that finishes after an abort has no effect", { timeout: 600_000 }, async () => {
   const failed: string[][] = [];
 
   for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed += 1) {

@@ -61,7 +61,7 @@ function flatten(operation: Operation): Operation[] {
 
 const ENDINGS = ["returns", "throws", "rethrows", "makes another call"] as const;
 
-/** Stops a program at a random time. Its handler ends afterwards, which must have no effect. */
+/** Stops a program at a random time. Its handler finishes afterwards, which must have no effect. */
 export async function checkStopped(seed: number, run: typeof interpret): Promise<string[]> {
   const random = new Prng(seed);
   const program = generate(random, "p", 1 + random.below(3));
@@ -113,7 +113,7 @@ export async function checkStopped(seed: number, run: typeof interpret): Promise
   return violations;
 }
 
-/** Returns what went wrong, a line each. */
+/** Returns one line for each violation. */
 export async function check(seed: number, run: typeof interpret): Promise<string[]> {
   const random = new Prng(seed);
   const body = generate(random, "p", 1 + random.below(3));
@@ -141,7 +141,7 @@ export async function check(seed: number, run: typeof interpret): Promise<string
         violations.push(`${name} ran after its commit`);
       const count = (runs.get(name) ?? 0) + 1;
       runs.set(name, count);
-      // A step that runs again takes another time.
+      // A step that runs again has a different duration.
       await process.native(count === 1 ? ms : random.below(2 * ms));
       if (count <= failures) throw new Error(`${name} failed`);
     }),

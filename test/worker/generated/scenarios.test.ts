@@ -453,7 +453,7 @@ describe("after a deploy", () => {
     expect(task.calls).toBe(4);
   });
 
-  test("a step that was given up does not run again if it gets more attempts", async () => {
+  test("an abandoned step does not run again if it gets more attempts", async () => {
     const { done, act } = effects();
     const card = failing(1);
     const paying =
@@ -470,7 +470,7 @@ describe("after a deploy", () => {
     expect(done).toEqual(["invoice"]);
   });
 
-  test("a replay fails if it would call such a step without end", async () => {
+  test("a replay fails if it would call an abandoned step endlessly", async () => {
     const card = failing(1);
     const task = deployed(
       (ctx) => ctx.step("card", card).catch(() => undefined),
@@ -543,7 +543,7 @@ describe("after a deploy", () => {
     ["the same type", "resize", undefined],
     ["another type", "scan", undefined],
     ["a key", "resize", "new"],
-  ] as const)("a child of %s cannot be added before a wait that is over", async ([, type, key]) => {
+  ] as const)("a child of %s cannot be added before a finished wait", async ([, type, key]) => {
     const parent: SimulatedHandler = (ctx) =>
       ctx.submit("resize").then(() => ctx.waitForChildren());
     const task = deployed(parent, (ctx, process) =>
@@ -555,7 +555,7 @@ describe("after a deploy", () => {
   });
 
   test.for([0, 50])(
-    "a new step cannot add a child before a wait that is over, after %i ms of I/O",
+    "a new step cannot add a child before a finished wait, after %i ms of I/O",
     async (ioMs) => {
       const parent: SimulatedHandler = (ctx) => ctx.submit("pay").then(() => ctx.waitForChildren());
       const task = deployed(parent, async (ctx, process) => {
@@ -570,7 +570,7 @@ describe("after a deploy", () => {
   );
 });
 
-describe("a step can submit a child before a wait that is over", () => {
+describe("a step can submit a child before a finished wait", () => {
   async function expectTwoChildren(task: SimulatedTask) {
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(JSON.stringify(task.history)).not.toContain("ReplayDivergedError");

@@ -134,7 +134,7 @@ describe.for(["sleep", "event", "children"] as const)("a deploy during a wait fo
   });
 });
 
-test("a child gets its own ID if another is removed before a wait that is over", async () => {
+test("a child gets its own ID if another is removed before a finished wait", async () => {
   const task = new SimulatedTask(async (ctx) => {
     if (monotonicMs() < 5_000) await ctx.submit("pay", "a");
     const { id } = await ctx.submit("pay", "b");

@@ -19,7 +19,7 @@ export type Fault = "crash" | "stall" | "shutdown" | "timeout" | "cancel";
 /** The worker's process, as a handler sees it. */
 export interface Process {
   readonly isAlive: boolean;
-  /** A native timer or I/O. It never ends once the process has exited. */
+  /** A native timer or I/O. It never resolves once the process has exited. */
   readonly native: (ms: number) => Promise<void>;
 }
 
@@ -54,7 +54,7 @@ export class SimulatedTask {
   finishedAtMs = Infinity;
   outcome: AttemptResult | undefined;
   isCancelled = false;
-  /** The runs that were told to stop, and what each has reported since. */
+  /** The aborted runs, and what each has reported since. */
   readonly stopped = new Map<StopOrder, AttemptResult | undefined>();
   handler: SimulatedHandler;
   middleware: readonly WorkerMiddleware[] = [];
@@ -106,7 +106,7 @@ export class SimulatedTask {
     });
   }
 
-  /** The worker stays alive, and its handler runs on. */
+  /** The worker stays alive, and its handler continues. */
   #cancel(): void {
     this.isCancelled = true;
     this.#running?.order.give("cancelled");

@@ -1,4 +1,5 @@
-// Modules in TypeScript, run without a build: by the hosts and threads of a node, and by an application's own worker.
+// Tests TypeScript modules that run without a build, in a node's hosts and threads and in an application's
+// worker.
 import { execFile } from "node:child_process";
 import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -11,7 +12,7 @@ import { hostBench, startHost } from "../host-bench.js";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
 
-/** Writes files by their names; the path of the first. */
+/** Writes the files and returns the path of the first. */
 async function moduleOf(files: Readonly<Record<string, string>>): Promise<string> {
   const folder = await mkdtemp(path.join(tmpdir(), "taskmesh-typescript-"));
   onTestFinished(() => rm(folder, { recursive: true, force: true }));
@@ -36,7 +37,7 @@ export const double = (n: number): number => n * 2;
 
 describe.each(["thread", "process"] as const)("in a host that is a %s", (isolation) => {
   test.each(["handlers.ts", "handlers.mts"])(
-    "%s runs as it is, with what it imports",
+    "%s and its imports run without a build",
     async (name) => {
       const userModule = await moduleOf({ [name]: HANDLERS, "lib/double.ts": DOUBLE });
       const bench = await hostBench("", { isolation, userModule });
@@ -52,7 +53,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     ["does not parse", "const a: number = 1;\n\nexport default { a: (task => ", /:3\)$/],
     ["throws", 'const a: string = "";\nthrow new Error("no setting" + a);', /no setting \(.*:2\)$/],
     ["needs more than types taken out", "\nenum A { B }\nexport default {};", /enum.*:2\)$/],
-  ])("one that %s is refused with file and line", async (_how, source, expected) => {
+  ])("a module that %s is rejected with its file and line", async (_how, source, expected) => {
     const userModule = await moduleOf({
       "handlers.ts": 'import "./other.ts";',
       "other.ts": source,
@@ -68,13 +69,13 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
   });
 });
 
-test("JavaScript that does not parse is refused with file and line, too", async () => {
+test("JavaScript that does not parse is also rejected with its file and line", async () => {
   const userModule = await moduleOf({ "handlers.mjs": "export default {\n  a: 1,,\n};" });
 
   await expect(startHost("", { userModule })).rejects.toThrow(`(${userModule}:2)`);
 });
 
-test("a type with a thread of its own, in a JavaScript module that imports TypeScript", async () => {
+test("a threaded type runs from a JavaScript module that imports TypeScript", async () => {
   const userModule = await moduleOf({
     "handlers.js":
       'import { double } from "./double.ts"; export default { a: { thread: true, handler: () => double(2) } };',
@@ -85,7 +86,7 @@ test("a type with a thread of its own, in a JavaScript module that imports TypeS
   expect(await bench.outcome("a")).toEqual({ $case: "result", value: "4" });
 });
 
-test("a program of an application runs with --import taskmesh/typescript", async () => {
+test("an application runs with --import taskmesh/typescript", async () => {
   const program = await moduleOf({
     "worker.ts": 'import { double } from "./double.ts"; console.log(double(21) as number);',
     "double.ts": DOUBLE,
