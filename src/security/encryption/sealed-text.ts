@@ -1,22 +1,23 @@
-// One text, sealed: encrypted with AES-256-GCM so that whoever lacks the key can neither read nor change it, nor put
-// it in the place of another one. It begins with a control character, which neither JSON text nor a plain name has.
+// Encrypts a string with AES-256-GCM. Without the key it cannot be read, modified or swapped with another. The
+// result starts with a control character, which never occurs in JSON text or a plain name.
 //
-// A sealed text is a row of pieces, each of which opens by itself, so that what the end of a long text was cut off
-// opens up to there. The same text in the same place is sealed the same way each time: equal stacks are kept once,
-// and a schedule that is put again is the same one. So it can be seen that two texts of one place are equal, and
-// nothing else.
+// The ciphertext is a sequence of pieces that decrypt independently, so a truncated value decrypts up to the
+// cut.
+//
+// Encryption is deterministic for a given text and place. Equal stacks are therefore stored once, and a
+// schedule that is put again is unchanged. It reveals only whether two texts in the same place are equal.
 import { createCipheriv, createDecipheriv, createHmac } from "node:crypto";
 import { StringDecoder } from "node:string_decoder";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Payload } from "../../wire/payload.js";
 
-/** What every sealed text begins with. */
+/** The prefix of every encrypted string. */
 export const SEAL = "\u0002";
 const VERSION = "1";
 const CIPHER = "aes-256-gcm";
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
-/** So that the first piece survives the shortest cut, that of the stream of events: 200 bytes. */
+/** The first piece must survive the shortest truncation, which is 200 bytes in the event stream. */
 const FIRST_PIECE_BYTES = 96;
 const PIECE_BYTES = 480;
 
@@ -27,7 +28,7 @@ export interface SealingKey {
   readonly secret: Buffer;
 }
 
-/** Where a text belongs: it opens nowhere else. */
+/** The owner and field that a ciphertext is bound to. It cannot be decrypted anywhere else. */
 export interface Place {
   /** Such as "task 01J…". */
   readonly owner: string;
@@ -35,10 +36,10 @@ export interface Place {
   readonly field: string;
 }
 
-/** "in-pieces" for what may be cut after it is sealed. */
+/** Use "in-pieces" for text that may be truncated after encryption. */
 export type Extent = "whole" | "in-pieces";
 
-/** Thrown for a sealed text that does not open with the key that it names. */
+/** Thrown if a ciphertext fails authentication with the key that it names. */
 export class NotGenuine extends Error {
   override readonly name = "NotGenuine";
 }
@@ -47,7 +48,7 @@ export function isSealed(text: Payload): boolean {
   return typeof text === "string" ? text.startsWith(SEAL) : text[0] === SEAL.charCodeAt(0);
 }
 
-/** Id of the key that a sealed text names. */
+/** The ID of the key that a ciphertext names. */
 export function keyIdOf(sealed: string): string {
   return sealed.split(".", 2)[1] ?? "";
 }
@@ -66,7 +67,10 @@ export function sealText(text: string, key: SealingKey, place: Place, extent: Ex
   return sealed;
 }
 
-/** Up to where it was cut off, if it was. @throws NotGenuine */
+/**
+ * Decrypts a string, up to the cut if it was truncated.
+ * @throws NotGenuine
+ */
 export function openText(sealed: string, key: SealingKey, place: Place): string {
   const keys = keysOf(key, place);
   const [, , ...pieces] = sealed.split(".");
@@ -81,7 +85,7 @@ export function openText(sealed: string, key: SealingKey, place: Place): string 
     else if (!isLast) throw new NotGenuine();
   }
   if (opened.length === 0) throw new NotGenuine();
-  // Pieces end anywhere: of a text that was cut, the last character may be half of one.
+  // Pieces split at any byte, so a truncated text may end in a partial character.
   return new StringDecoder("utf8").write(Buffer.concat(opened));
 }
 
@@ -90,7 +94,7 @@ interface PlaceKeys {
   readonly nonce: Buffer;
 }
 
-/** Each owner has keys of its own, so that no key ever seals more texts than GCM bears. */
+/** Derives separate keys for each owner, so that no key exceeds GCM's usage limit. */
 function keysOf({ secret }: SealingKey, { owner }: Place): PlaceKeys {
   const both = createHmac("sha512", secret).update(`taskmesh ${VERSION} ${owner}`).digest();
   return { cipher: both.subarray(0, 32), nonce: both.subarray(32) };
@@ -105,7 +109,8 @@ function labelOf({ owner, field }: Place, piece: number, isLast: boolean): Buffe
 }
 
 function sealPiece(text: Buffer, keys: PlaceKeys, label: Buffer): string {
-  // Made of what is sealed: no nonce is ever used for two texts, whatever the source of chance may do.
+  // The nonce is derived from the content, so different texts never share one, even if the random source is
+  // faulty.
   const nonce = createHmac("sha256", keys.nonce)
     .update(label)
     .update(text)
@@ -116,7 +121,7 @@ function sealPiece(text: Buffer, keys: PlaceKeys, label: Buffer): string {
   return Buffer.concat(sealed).toString("base64url");
 }
 
-/** Undefined where it was not sealed with these keys and this label. */
+/** Undefined unless the piece was encrypted with these keys and this label. */
 function openPiece(sealed: Buffer, keys: PlaceKeys, label: Buffer): Buffer | undefined {
   if (sealed.length < NONCE_BYTES + TAG_BYTES) return undefined;
   const tagAt = sealed.length - TAG_BYTES;
@@ -132,14 +137,14 @@ function openPiece(sealed: Buffer, keys: PlaceKeys, label: Buffer): Buffer | und
   }
 }
 
-// Where the texts of a task belong. A sealed text opens in its own place alone, so that nobody can put what one task
-// was given, or what came of it, into another one.
+// The places of a task's fields. Binding each ciphertext to its place prevents copying one task's input or
+// output into another.
 
 export type DataOwner = Pick<TaskDefinition, "id" | "schedule" | "queue" | "type" | "debounce">;
 
 /**
- * What a task was submitted with. Occurrences of a schedule have what the schedule has, and a debounced task
- * can have the data of any submission with its key.
+ * The place of a task's input. Tasks from a schedule share the schedule's input, and a debounced task can have
+ * the data of any submission with its key.
  */
 export function givenPlace(
   { id, schedule, queue, type, debounce }: DataOwner,
@@ -150,7 +155,7 @@ export function givenPlace(
   return schedule === "" ? taskPlace(id, field) : { owner: `schedule ${schedule}`, field };
 }
 
-/** What came of a task. */
+/** The place of a task's output. */
 export function taskPlace(id: string, field: string): Place {
   return { owner: `task ${id}`, field };
 }
@@ -164,12 +169,15 @@ export function noticePlace(queue: string): Place {
   return { owner: `queue ${queue}`, field: "notice" };
 }
 
-/** Names of fields, each for the texts that are kept in one place or moved to another. */
+/** Field names. A value keeps its field name when it is copied elsewhere. */
 export const FIELD = {
   data: "data",
   result: "result",
   progress: "progress",
-  /** Of an error, also as the history and the stream of events have it; and why a node gave a task back. */
+  /**
+   * An error message, including its copies in the history and event stream. Also the reason that a node handed
+   * a task back.
+   */
   message: "message",
   stack: "stack",
   line: "line",

@@ -1,18 +1,18 @@
-// Seals and opens texts with the keys that a node has, and says in words why one does not open.
+// Encrypts and decrypts strings with a node's keys, and explains decryption failures.
 import { isSealed, keyIdOf, NotGenuine, openText, SEAL, sealText } from "./sealed-text.js";
 import type { Place, SealingKey } from "./sealed-text.js";
 
 /** The keys of a node. */
 export interface KeyRing {
-  /** The one that seals; undefined: texts stay as they are. */
+  /** The key that encrypts. If undefined, values are stored as plaintext. */
   readonly sealing: SealingKey | undefined;
-  /** Undefined where the node does not have it. */
+  /** Undefined if the node lacks the key. */
   find(id: string): SealingKey | undefined;
-  /** Told why a text did not open. */
+  /** Called with the reason for a decryption failure. */
   failed(reason: string): void;
 }
 
-/** Thrown where a text cannot be opened; the message says why, and what to do. */
+/** Thrown if a value cannot be decrypted. The message gives the reason and the remedy. */
 export class CannotOpen extends Error {
   override readonly name = "CannotOpen";
 }
@@ -24,14 +24,14 @@ export class Seals {
     this.#keys = keys;
   }
 
-  /** Whether new texts are sealed. */
+  /** Whether new values are encrypted. */
   get isOn(): boolean {
     return this.#keys.sealing !== undefined;
   }
 
   /**
-   * What is sealed already stays as it is.
-   * @param text JSON text, or one without control characters; any other is for `sealWords`
+   * Encrypts a value, unless it is already encrypted.
+   * @param text JSON text, or text without control characters. Use `sealWords` for any other.
    */
   seal(text: string, place: Place): string {
     const { sealing } = this.#keys;
@@ -39,16 +39,19 @@ export class Seals {
     return sealText(text, sealing, place, "whole");
   }
 
-  /** Seals what may be any text, and may be cut later. */
+  /** Encrypts arbitrary text that may be truncated later. */
   sealWords(text: string, place: Place): string {
     const { sealing } = this.#keys;
     if (text === "") return text;
     if (sealing !== undefined) return sealText(text, sealing, place, "in-pieces");
-    // Nobody may take it for a sealed one.
+    // Plaintext must not be mistaken for ciphertext.
     return isSealed(text) ? text.replaceAll(SEAL, "") : text;
   }
 
-  /** A text that is not sealed stays as it is. @throws CannotOpen */
+  /**
+   * Decrypts a value. Returns plaintext unchanged.
+   * @throws CannotOpen
+   */
   open(text: string, place: Place): string {
     if (!isSealed(text)) return text;
     const id = keyIdOf(text);
@@ -74,7 +77,7 @@ export class Seals {
   }
 }
 
-/** Of whoever has no keys: seals nothing, and opens nothing that is sealed. */
+/** For callers without keys. Encrypts nothing and cannot decrypt. */
 export const NO_SEALS = new Seals({
   sealing: undefined,
   find: () => undefined,

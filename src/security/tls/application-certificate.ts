@@ -1,13 +1,16 @@
-// The certificate of an application, which knows of its mesh what the certificate says.
+// Loads an application's certificate, and takes the mesh name from it.
 import path from "node:path";
 import { type CertificateFiles, readKeyPair, CertificateError } from "./certificate-files.js";
 import { CertificateWatch } from "./certificate-watch.js";
 import { identityOf } from "./identity.js";
 
-/** The folder that `taskmesh certs` has made, of which the client's certificate is taken; or each file by itself. */
+/** A directory created by `taskmesh certs`, whose client certificate is used, or the individual files. */
 export type CertificatePlace = string | CertificateFiles;
 
-/** Read again whenever the files change, until it is closed. @throws CertificateError where they cannot be used */
+/**
+ * Loads the certificate and reloads it when its files change, until the watch is closed.
+ * @throws CertificateError if the files cannot be used
+ */
 export function watchApplicationCertificate(place: CertificatePlace): CertificateWatch {
   const files = typeof place === "string" ? filesIn(place) : place;
   const identity = identityOf(readKeyPair(files).chain[0]);

@@ -1,5 +1,5 @@
-// A private CA for one mesh: makes its certificate, and those of nodes, gateways and clients. Loaded by the
-// commands that make certificates alone, as what it stands on takes half a second.
+// A private CA for one mesh. Creates the CA certificate and issues node, gateway and client certificates. Only
+// the certificate commands import it, because its dependencies take half a second to load.
 import "reflect-metadata";
 import {
   AuthorityKeyIdentifierExtension,
@@ -20,13 +20,13 @@ import { type CertifiedIdentity, identityUri } from "./identity.js";
 
 const KEYS = { name: "ECDSA", namedCurve: "P-256" } as const;
 const SIGNATURE = { name: "ECDSA", hash: "SHA-256" } as const;
-/** For clocks that are behind that of the machine on which it is made. */
+/** Certificates are backdated to allow for clocks that are behind the issuing machine's. */
 const EARLIER_MS = 3_600_000;
 const SERIAL_BYTES = 16;
-/** Of the serial number, in the name of a CA. */
+/** Digits of the serial number to include in a CA's name. */
 const NAMED_DIGITS = 8;
 
-/** In PEM. */
+/** PEM-encoded. */
 export interface IssuedCertificate {
   readonly certificate: string;
   readonly key: string;
@@ -38,15 +38,15 @@ export interface Span {
   readonly toMs: number;
 }
 
-/** Valid for so many days from now on. */
+/** A validity period that ends `days` from now. */
 export function daysFromNow(days: number): Span {
   const nowMs = Date.now();
   return { fromMs: nowMs - EARLIER_MS, toMs: nowMs + days * 86_400_000 };
 }
 
 /**
- * Makes a CA. Its name is its own: of two that are trusted and called the same, OpenSSL tries one.
- * @param mesh that it is for, by its name
+ * Creates a CA with a unique name, because OpenSSL tries only one of two trusted CAs with the same name.
+ * @param mesh the mesh name
  */
 export async function createAuthority(mesh: string, span: Span): Promise<IssuedCertificate> {
   const keys = await newKeys();
@@ -67,8 +67,8 @@ export async function createAuthority(mesh: string, span: Span): Promise<IssuedC
 }
 
 /**
- * Makes a certificate.
- * @param hosts names and IP addresses by which its holder is called
+ * Issues a certificate.
+ * @param hosts the holder's host names and IP addresses
  */
 export async function issueCertificate(
   authority: IssuedCertificate,
@@ -114,7 +114,7 @@ function validity({ fromMs, toMs }: Span) {
   return { notBefore: new Date(fromMs), notAfter: new Date(toMs) };
 }
 
-/** Positive, as RFC 5280 has it. */
+/** Serial numbers must be positive (RFC 5280). */
 function newSerial(): string {
   const bytes = randomBytes(SERIAL_BYTES);
   bytes[0] = ((bytes[0] ?? 0) & 0x7f) | 0x40;

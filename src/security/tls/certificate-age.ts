@@ -1,10 +1,10 @@
-// How long a certificate is valid still, in words where it is not for long.
+// Describes certificates that are expired, about to expire or not yet valid.
 import type { X509Certificate } from "node:crypto";
 
 const DAY_MS = 86_400_000;
 const HOUR_MS = 3_600_000;
 const MINUTE_MS = 60_000;
-/** A certificate is to be renewed when a third of its time is left, or so much. */
+/** Warn when a third of the validity period remains, but no earlier than this before expiry. */
 const WARN_MS = 30 * DAY_MS;
 const WARN_SHARE = 1 / 3;
 
@@ -19,8 +19,8 @@ export function validityOf(certificate: Pick<X509Certificate, "validFrom" | "val
 }
 
 /**
- * Why a certificate is not, or soon not, good; undefined while all is well.
- * @param subject "the certificate of n1"
+ * Returns a warning if a certificate is invalid now or expires soon, otherwise undefined.
+ * @param subject such as "the certificate of n1"
  */
 export function ageTrouble(
   subject: string,
@@ -38,7 +38,7 @@ export function ageTrouble(
   return `${subject} expires in ${spanWords(leftMs)}, on ${dateOf(toMs)}: renew it`;
 }
 
-/** "12 days", "5 hours", "1 minute". */
+/** Formats a duration, such as "12 days", "5 hours" or "1 minute". */
 export function spanWords(ms: number): string {
   for (const [unitMs, unit] of [
     [DAY_MS, "day"],

@@ -1,59 +1,58 @@
-// The files with a process's certificate, its key and the CAs that it trusts: where they are, and whether
-// they fit together.
+// Locates and reads a process's certificate, key and trusted CAs, and checks that they match.
 import { createHash, createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import type { Config } from "../../platform/config/schema.js";
 
-/** In PEM. */
+/** Paths of PEM files. */
 export interface KeyPairFiles {
-  /** The certificate, and behind it those between it and its CA. */
+  /** The certificate, followed by any intermediate CAs. */
   readonly certificate: string;
   readonly key: string;
 }
 
 export interface CertificateFiles extends KeyPairFiles {
-  /** CAs that are trusted, one or several. */
+  /** One or more trusted CAs. */
   readonly ca: string;
 }
 
-/** A certificate with its key, as the files have them. */
+/** A certificate and its key, as read from their files. */
 export interface KeyPair {
-  /** That of the certificate. */
+  /** Path of the certificate. */
   readonly file: string;
-  /** Another one where anything has changed. */
+  /** Changes whenever any of the files does. */
   readonly fingerprint: string;
   readonly certificate: Buffer;
   readonly key: Buffer;
-  /** The certificate, then those that lead to its CA. */
+  /** The certificate, followed by its intermediate CAs. */
   readonly chain: readonly [X509Certificate, ...X509Certificate[]];
-  /** The CA that they lead to, where it is known. */
+  /** The CA that the chain leads to, if known. */
   readonly authority?: X509Certificate;
 }
 
 export interface Certificates extends KeyPair {
   readonly ca: Buffer;
-  /** Every CA of the file. */
+  /** Every CA in the file. */
   readonly trusted: readonly X509Certificate[];
   readonly authority: X509Certificate;
 }
 
-/** Of which kind a process is; nodes have an id besides. */
+/** A process's role, and its ID if it is a node. */
 export type Holder =
   | { readonly role: "node"; readonly id: string }
   | { readonly role: "gateway" }
   | { readonly role: "client" };
 
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
-/** No bundle of CAs is near that. */
+/** Far larger than any CA bundle. */
 const MAX_FILE_BYTES = 4 * 1_048_576;
 
-/** What stands for `{name}` in the names of files. */
+/** The value of `{name}` in file names. */
 export function fileNameOf(holder: Holder): string {
   return holder.role === "node" ? `node-${holder.id}` : holder.role;
 }
 
-/** The files of a holder; undefined where the configuration wants no TLS. */
+/** A holder's files. Undefined if TLS is not configured. */
 export function certificateFiles(
   { tls }: Pick<Config, "tls">,
   holder: Holder,
@@ -66,7 +65,7 @@ export function certificateFiles(
 }
 
 /**
- * Reads a certificate and its key, and checks that one is of the other.
+ * Reads a certificate and its key, and checks that they match.
  * @throws CertificateError
  */
 export function readKeyPair({ certificate: file, key: keyFile }: KeyPairFiles): KeyPair {
@@ -81,7 +80,7 @@ export function readKeyPair({ certificate: file, key: keyFile }: KeyPairFiles): 
 }
 
 /**
- * Reads all files and checks that they belong together. Whether the certificate is valid by now is not asked.
+ * Reads all files and checks that they match. Does not check the validity period.
  * @throws CertificateError
  */
 export function readCertificates(files: CertificateFiles): Certificates {
@@ -99,7 +98,7 @@ export function readCertificates(files: CertificateFiles): Certificates {
   return { ...pair, fingerprint, ca, trusted, authority };
 }
 
-/** The CA that a certificate leads to, by those that come with it. */
+/** Follows a certificate's chain to a trusted CA. */
 function authorityOf(
   [first, ...others]: readonly X509Certificate[],
   trusted: readonly X509Certificate[],
@@ -111,7 +110,7 @@ function authorityOf(
   return next !== undefined && isIssuedBy(first, next) ? authorityOf(others, trusted) : undefined;
 }
 
-/** For Node.js, which has names of its own. */
+/** Maps certificates to the option names of Node.js. */
 export function secureContextOptions({ ca, certificate, key }: Certificates) {
   return { ca, cert: certificate, key };
 }
@@ -147,14 +146,14 @@ function readPem(file: string): Buffer {
   throw new CertificateError(`${file} has ${bytes.length} bytes: too large for a certificate`);
 }
 
-/** @throws CertificateError where there is none */
+/** @throws CertificateError if there is none */
 export function certificatesIn(pem: Buffer, file: string): [X509Certificate, ...X509Certificate[]] {
   try {
     const found = pem.toString("latin1").match(CERTIFICATE) ?? [];
     const [first, ...others] = found.map((text) => new X509Certificate(text));
     if (first !== undefined) return [first, ...others];
   } catch {
-    // Told below.
+    // Reported below.
   }
   throw new CertificateError(`${file} contains no valid PEM certificate`);
 }
@@ -167,9 +166,8 @@ function isKeyOf(key: Buffer, file: string, certificate: X509Certificate): boole
   }
 }
 
-// What can be wrong with the files of a certificate.
 
-/** Thrown where certificates cannot be used; the message names the file and what to do. */
+/** Thrown if certificates cannot be used. The message names the file and the remedy. */
 export class CertificateError extends Error {
   override readonly name = "CertificateError";
 

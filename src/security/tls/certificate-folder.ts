@@ -1,4 +1,4 @@
-// The folder that `taskmesh certs` keeps: a CA with its key, and the certificates that it has issued.
+// Manages the directory of `taskmesh certs`, which holds a CA, its key and the certificates that it issued.
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -14,18 +14,18 @@ import { type CertifiedIdentity, identityOf, namesIn } from "./identity.js";
 
 const CA_FILE = "ca.crt";
 const CA_KEY_FILE = "ca.key";
-/** A CA is replaced by hand, and that takes care. */
+/** Long-lived, because replacing a CA is a delicate manual procedure. */
 const CA_DAYS = 3_650;
 const OWNER_ONLY = 0o600;
 
 export interface KeptCertificate {
-  /** Without the folder. */
+  /** File name without the directory. */
   readonly file: string;
   readonly identity: CertifiedIdentity;
-  /** Names and addresses of the machines that it is good for. */
+  /** The host names and addresses that it is valid for. */
   readonly hosts: readonly string[];
   readonly validity: Validity;
-  /** Whether the CA that issues now has issued it. */
+  /** Whether the current CA issued it. */
   readonly isOfNewestCa: boolean;
 }
 
@@ -35,7 +35,10 @@ export class CertificateFolder {
     readonly mesh: string,
   ) {}
 
-  /** Makes the CA. @throws CertificateError where there is one */
+  /**
+   * Creates the CA.
+   * @throws CertificateError if one exists
+   */
   async init(): Promise<void> {
     mkdirSync(this.folder, { recursive: true, mode: 0o700 });
     if (readdirSync(this.folder).some((file) => file === CA_FILE || file === CA_KEY_FILE)) {
@@ -47,8 +50,8 @@ export class CertificateFolder {
   }
 
   /**
-   * Makes a certificate, or makes it anew; tells its file.
-   * @throws CertificateError where there is no CA with its key
+   * Issues or reissues a certificate and returns its file name.
+   * @throws CertificateError if the CA or its key is missing
    */
   async issue(
     identity: CertifiedIdentity,
@@ -67,7 +70,7 @@ export class CertificateFolder {
     return `${name}.crt`;
   }
 
-  /** Every certificate of the mesh that it holds, but those of CAs. */
+  /** Lists the mesh's certificates in the directory, except CAs. */
   list(): readonly KeptCertificate[] {
     const newest = new X509Certificate(this.#authority().certificate);
     return readdirSync(this.folder)
@@ -85,7 +88,7 @@ export class CertificateFolder {
       });
   }
 
-  /** Makes all of them anew, for the same holders and machines; tells their files. */
+  /** Reissues all certificates for the same identities and hosts, and returns their file names. */
   async renew(days: number): Promise<readonly string[]> {
     const files: string[] = [];
     for (const { identity, hosts } of this.list()) {
@@ -94,15 +97,15 @@ export class CertificateFolder {
     return files;
   }
 
-  /** From now on another CA issues; those of before are trusted as well. */
+  /** Creates a new issuing CA. Earlier CAs stay trusted. */
   async addAuthority(): Promise<void> {
     this.#authority();
     await this.#newAuthority(this.#read(CA_FILE).toString("latin1"));
   }
 
   /**
-   * Trusts the newest CA alone.
-   * @throws CertificateError while a certificate here is of an older one
+   * Removes all CAs except the newest.
+   * @throws CertificateError if an older CA issued any certificate in the directory
    */
   dropOldAuthorities(): void {
     const old = this.list().filter(({ isOfNewestCa }) => !isOfNewestCa);
@@ -121,7 +124,7 @@ export class CertificateFolder {
     this.#write(CA_FILE, certificate + trustedBeside);
   }
 
-  /** The CA that issues: the first of the file. */
+  /** The issuing CA, which is the first in the file. */
   #authority(): IssuedCertificate {
     const [certificate] = certificatesIn(this.#read(CA_FILE), path.join(this.folder, CA_FILE));
     const key = this.#read(CA_KEY_FILE);
@@ -141,7 +144,7 @@ export class CertificateFolder {
     }
   }
 
-  /** Whoever reads it meanwhile has the one before, or this one, whole. */
+  /** Replaces a file atomically. */
   #write(file: string, text: string): void {
     const place = path.join(this.folder, file);
     writeFileSync(`${place}.new`, text, { mode: file.endsWith(".key") ? OWNER_ONLY : 0o644 });
@@ -149,7 +152,7 @@ export class CertificateFolder {
   }
 }
 
-/** As the configuration looks for it by default; further clients have their name behind that. */
+/** The file name that the configuration expects by default. Additional clients get their name as a suffix. */
 function fileOf(identity: CertifiedIdentity): string {
   const { role, name } = identity;
   if (role === "node") return `node-${name}`;

@@ -1,5 +1,5 @@
-// The certificates of a process, read again whenever their files change. What does not fit together is told
-// of and not taken: the last good ones stay in use, so that nobody is refused while files are being replaced.
+// Reloads a process's certificates when their files change. Mismatched files are reported and the last valid
+// ones stay in use, so no caller is rejected while files are being replaced.
 import type { X509Certificate } from "node:crypto";
 import { createSecureContext, type SecureContext } from "node:tls";
 import type { Config } from "../../platform/config/schema.js";
@@ -17,12 +17,15 @@ import {
 } from "./certificate-files.js";
 import { identityOf, identityWords, makingWords } from "./identity.js";
 
-/** Three small files; secrets of Kubernetes are replaced by links, which the system's own watches miss. */
+/**
+ * Polls three small files, because Kubernetes replaces secrets through symlinks, which file system watches
+ * miss.
+ */
 const LOOK_MS = 5_000;
-/** What is wrong is told again after so long. */
+/** Interval at which a persistent problem is logged again. */
 const REMIND_MS = 86_400_000;
 
-/** What this asks of a log; a pino logger is one. */
+/** The logging interface of this module. A pino logger satisfies it. */
 export interface CertificateLog {
   info(message: string): void;
   warn(message: string): void;
@@ -30,27 +33,36 @@ export interface CertificateLog {
 }
 
 export interface WatchOptions<Pair extends KeyPair> {
-  /** Reads the files. @throws CertificateError */
+  /**
+   * Reads the files.
+   * @throws CertificateError
+   */
   readonly read: () => Pair;
   readonly log?: CertificateLog | undefined;
-  /** How often the files are looked at. Default: 5,000. */
+  /** Poll interval. Default: 5,000. */
   readonly lookMs?: number | undefined;
 }
 
-/** A certificate with its key, and whatever is read along with them. */
+/** Watches a certificate, its key and any files that are read with them. */
 export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
   readonly #options: WatchOptions<Pair>;
   readonly #listeners = new Set<() => void>();
   readonly #troubleListeners = new Set<() => void>();
   readonly #timer: NodeJS.Timeout;
   #current: Pair;
-  /** Why the files as they are now were not taken. */
+  /** Why the current files were rejected. */
   #rejected: string | undefined;
-  /** That of the last look; files that are being replaced do not fit for a moment. */
+  /**
+   * The error from the last poll. It is reported only if it repeats, because files briefly mismatch while being
+   * replaced.
+   */
   #doubt: string | undefined;
   #told: { readonly text: string; readonly atMs: number } | undefined;
 
-  /** Reads the files. @throws CertificateError where they cannot be used */
+  /**
+   * Reads the files.
+   * @throws CertificateError if they cannot be used
+   */
   constructor(options: WatchOptions<Pair>) {
     this.#options = options;
     this.#current = options.read();
@@ -62,13 +74,13 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
     return this.#current;
   }
 
-  /** When the certificate, or its CA, ends: milliseconds since the epoch. */
+  /** When the certificate or its CA expires, in milliseconds since the epoch. */
   get expiresAtMs(): number {
     const { chain, authority } = this.#current;
     return Math.min(...[...chain, authority ?? chain[0]].map((one) => validityOf(one).toMs));
   }
 
-  /** What somebody has to mend, in words; undefined while all is well. */
+  /** A problem that an operator must fix, if any. */
   get trouble(): string | undefined {
     const { file, chain, authority } = this.#current;
     const nowMs = Date.now();
@@ -79,17 +91,17 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
     );
   }
 
-  /** Calls `listener` when `current` is another one. */
+  /** Calls `listener` when `current` changes. */
   onChange(listener: () => void): void {
     this.#listeners.add(listener);
   }
 
-  /** Calls `listener` when `trouble` is another one, or none any more. */
+  /** Calls `listener` when `trouble` changes or clears. */
   onTrouble(listener: () => void): void {
     this.#troubleListeners.add(listener);
   }
 
-  /** Reads the files now, and not at the next turn. */
+  /** Reloads the files immediately. */
   look(): void {
     try {
       const next = this.#options.read();
@@ -105,7 +117,7 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
     this.#tellTrouble();
   }
 
-  /** Looks no more. */
+  /** Stops polling. */
   close(): void {
     clearInterval(this.#timer);
     this.#listeners.clear();
@@ -122,7 +134,7 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
   #tellTrouble(): void {
     const { trouble } = this;
     const atMs = performance.now();
-    // The time that is left is another one each time.
+    // Ignore the remaining time, which changes between polls.
     const text = trouble?.replaceAll(/\d+ (day|hour|minute)s?/g, "");
     const isNews = text !== this.#told?.text;
     if (!isNews && atMs - (this.#told?.atMs ?? atMs) < REMIND_MS) return;
@@ -135,25 +147,25 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
 export interface CertificateWatchOptions extends Omit<WatchOptions<Certificates>, "read"> {
   /** Name of the mesh. */
   readonly mesh: string;
-  /** Whom the certificate must name. */
+  /** The identity that the certificate must have. */
   readonly holder: Holder;
   readonly files: CertificateFiles;
   /** Whether the process also accepts connections with this certificate. Default: false. */
   readonly isServer?: boolean;
 }
 
-/** The certificate of a process in its mesh, with the CAs that it trusts. */
+/** Watches a process's mesh certificate and trusted CAs. */
 export class CertificateWatch extends KeyPairWatch<Certificates> {
   readonly mesh: string;
   #context: { readonly of: Certificates; readonly context: SecureContext } | undefined;
 
-  /** @throws CertificateError where the files cannot be used */
+  /** @throws CertificateError if the files cannot be used */
   constructor(options: CertificateWatchOptions) {
     super({ ...options, read: checkedReader(options) });
     this.mesh = options.mesh;
   }
 
-  /** For connections that this process opens from now on. */
+  /** The TLS context for new outgoing connections. */
   get context(): SecureContext {
     const { current } = this;
     if (this.#context?.of !== current) {
@@ -196,7 +208,7 @@ function readOwn(mesh: string, holder: Holder, files: CertificateFiles): Certifi
   const identity = identityOf(certificates.chain[0]);
   const isOwn =
     identity?.mesh === mesh &&
-    // Whoever has the certificate of a node may be its client, too.
+    // A client may also use a node's certificate.
     (holder.role === "client" || identity.role === holder.role) &&
     (holder.role !== "node" || identity.name === holder.id);
   if (isOwn) return certificates;
@@ -213,7 +225,7 @@ function readOwn(mesh: string, holder: Holder, files: CertificateFiles): Certifi
 }
 
 /**
- * The certificates of a process; undefined where the configuration wants no TLS.
+ * Watches a process's certificates. Undefined if TLS is not configured.
  * @throws CertificateError
  */
 export function watchCertificates(

@@ -1,5 +1,5 @@
-// `fetch` for a gateway under TLS: it shows the own certificate, and takes the gateway's by the mesh that it
-// names, or by its host name as browsers do.
+// A `fetch` for a TLS gateway. It presents the client certificate, and verifies the gateway by its mesh
+// identity or, like a browser, by its host name.
 import { X509Certificate } from "node:crypto";
 import { checkServerIdentity, createSecureContext, type PeerCertificate } from "node:tls";
 import type { Certificates } from "./certificate-files.js";
@@ -8,11 +8,11 @@ import { identityOf } from "./identity.js";
 export type Fetch = typeof fetch;
 
 /**
- * @param current certificates as they are now; connections are made anew where they have changed
- * @param mesh of the gateway, by its name
+ * @param current returns the current certificates. Connections are reopened when they change.
+ * @param mesh the gateway's mesh name
  */
 export async function gatewayFetch(current: () => Certificates, mesh: string): Promise<Fetch> {
-  // Node.js's own fetch takes no certificates; this is the same one, apart.
+  // The built-in fetch accepts no certificates, so use undici, its standalone version.
   const { Agent, fetch: send } = await import("undici");
   const check = (host: string, shown: PeerCertificate): Error | undefined => {
     const identity = identityOf(new X509Certificate(shown.raw));
@@ -27,7 +27,7 @@ export async function gatewayFetch(current: () => Certificates, mesh: string): P
   const secured = (url: string, init: object = {}) => {
     const certificates = current();
     if (certificates.fingerprint !== opened.fingerprint) {
-      // What is under way on it is finished first.
+      // Requests in flight finish first.
       void opened.dispatcher.close();
       opened = open(certificates);
     }
@@ -36,7 +36,7 @@ export async function gatewayFetch(current: () => Certificates, mesh: string): P
   return secured as unknown as Fetch;
 }
 
-/** Trusts the CAs that Node.js knows as well: as the option `ca` they would take 200 ms to be read. */
+/** Adds the mesh CA to the default CAs of Node.js. Passing all of them as the `ca` option would take 200 ms. */
 function contextOf({ ca, certificate: cert, key }: Certificates) {
   const secured = createSecureContext({ cert, key });
   const { context } = secured as { readonly context: { addCACert(pem: Buffer): void } };

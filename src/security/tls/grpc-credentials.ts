@@ -1,5 +1,5 @@
-// The credentials of gRPC channels and servers that take up new certificates as they come. Connections that
-// stand keep what they were made with; none is refused meanwhile.
+// gRPC channel and server credentials that reload certificates. Existing connections keep their old
+// certificates, and no connection is rejected during a reload.
 import {
   type CallCredentials,
   ChannelCredentials,
@@ -12,13 +12,13 @@ import { secureContextOptions } from "./certificate-files.js";
 import type { CertificateWatch } from "./certificate-watch.js";
 import { identityOf, identityWords, makingWords } from "./identity.js";
 
-/** Option of a channel: the id of the one node that may answer on it. Default: any node of the mesh. */
+/** Channel option: the ID of the only node accepted as the peer. Default: any node of the mesh. */
 export const EXPECTED_NODE = "taskmesh.expected_node";
 
 type ConnectorArguments = Parameters<ChannelCredentials["_createSecureConnector"]>;
 type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
 
-/** For channels to nodes: only nodes of the same mesh are talked to, whatever their address. */
+/** Credentials for channels to nodes. Accepts only nodes of the same mesh, regardless of their address. */
 export class NodeChannelCredentials extends ChannelCredentials {
   readonly #certificates: CertificateWatch;
 
@@ -39,7 +39,7 @@ export class NodeChannelCredentials extends ChannelCredentials {
     const expected: unknown = options[EXPECTED_NODE];
     const checkServerIdentity = (_host: string, { raw }: PeerCertificate): Error | undefined =>
       strangerError(raw, this.#certificates.mesh, expected);
-    // An address would not do as the name that TLS asks for.
+    // An IP address is not a valid TLS server name.
     const named = {
       ...options,
       "grpc.ssl_target_name_override": `node.${this.#certificates.mesh}`,
@@ -59,7 +59,7 @@ export class NodeChannelCredentials extends ChannelCredentials {
   }
 }
 
-/** Of channels to nodes; undefined where there is no TLS. */
+/** Credentials for channels to nodes. Undefined without TLS. */
 export function nodeChannel(
   certificates: CertificateWatch | undefined,
 ): ChannelCredentials | undefined {
@@ -80,8 +80,8 @@ function strangerError(raw: Buffer, mesh: string, expected: unknown): Error | un
 }
 
 /**
- * For the server of a node. Whoever has no certificate of a trusted CA is let in as nobody: what nobody may
- * call is for the gate of calls to say.
+ * Credentials for a node's server. A client without a trusted certificate connects as unauthenticated, and each
+ * call is authorized separately.
  */
 export class NodeServerCredentials extends ServerCredentials {
   constructor(certificates: CertificateWatch) {

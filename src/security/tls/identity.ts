@@ -1,4 +1,5 @@
-// Who the holder of a certificate is: a URI among its names says the mesh, the role and the name.
+// Reads a certificate's identity from a URI in its subject alternative names, which holds the mesh, role and
+// name.
 import type { X509Certificate } from "node:crypto";
 
 export const CERTIFICATE_ROLES = ["node", "gateway", "client"] as const;
@@ -8,17 +9,17 @@ export type CertificateRole = (typeof CERTIFICATE_ROLES)[number];
 export interface CertifiedIdentity {
   readonly mesh: string;
   readonly role: CertificateRole;
-  /** Id of a node; any name of others. */
+  /** A node's ID, or any name for other roles. */
   readonly name: string;
 }
 
-/** Names of nodes, gateways and clients alike. */
+/** The name format for nodes, gateways and clients. */
 export const CERTIFIED_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 
 const SCHEME = "taskmesh://";
 const IDENTITY =
   /^taskmesh:\/\/([a-z0-9][a-z0-9-]{0,62})\/(node|gateway|client)\/([A-Za-z0-9][A-Za-z0-9._-]{0,62})$/;
-/** One name of a list as Node.js writes it: what may be mistaken for several is a JSON string. */
+/** Matches one entry of a subjectAltName as Node.js formats it. Ambiguous values are JSON strings. */
 const LISTED_NAME = /(?:^|, )([A-Za-z][A-Za-z0-9 ]*):("(?:[^"\\]|\\.)*"|[^",]*)(?=, |$)/gy;
 
 /** `taskmesh://<mesh>/<role>/<name>` */
@@ -31,14 +32,14 @@ export function identityWords({ mesh, role, name }: CertifiedIdentity): string {
   return `${role} ${name} of mesh ${mesh}`;
 }
 
-/** How to make the certificate that somebody should have, as a phrase behind a colon. */
+/** Returns instructions for creating the certificate, as a phrase to follow a colon. */
 export function makingWords({ mesh, role, name }: CertifiedIdentity): string {
-  // Gateways have none, and a client needs none.
+  // The name is omitted for gateways and optional for clients.
   const who = role === "gateway" || name === role ? role : `${role} ${name}`;
   return `create it with "taskmesh certs ${who} --config <file>", using a config with "mesh": "${mesh}"`;
 }
 
-/** Undefined of a certificate that says nothing of a mesh, or speaks for more than one holder. */
+/** Undefined if the certificate has no mesh identity, or more than one. */
 export function identityOf(
   certificate: Pick<X509Certificate, "subjectAltName">,
 ): CertifiedIdentity | undefined {
@@ -59,7 +60,7 @@ interface ListedName {
   readonly value: string;
 }
 
-/** The names of a subjectAltName; none where any part of it cannot be told apart. */
+/** Parses a subjectAltName. Returns no names if any part of it is ambiguous. */
 export function namesIn(text: string): readonly ListedName[] {
   const names: ListedName[] = [];
   let length = 0;

@@ -1,5 +1,4 @@
-// What the log has assigned to this node and no handler has been started for yet: the lease, or the
-// definition of the task, is still to come.
+// Holds tasks that are assigned to this node but still wait for the lease or for their definition.
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { type RunningTask, LEASE_HAD_RUN_OUT, UNSTARTED } from "../../contract/worker-protocol.js";
 import { DefinitionQueue, type DefinitionSources } from "./definition-queue.js";
@@ -12,7 +11,7 @@ export interface AwaitingTasksOptions extends DefinitionSources {
 
 export class AwaitingTasks extends DefinitionQueue {
   readonly #options: AwaitingTasksOptions;
-  /** Assignments up to here may have been taken away while this node held no lease. */
+  /** Assignments up to this index may have been revoked while this node held no lease. */
   #doubtedThrough = 0;
 
   constructor(options: AwaitingTasksOptions) {
@@ -24,7 +23,7 @@ export class AwaitingTasks extends DefinitionQueue {
     this.#options = options;
   }
 
-  /** What was assigned up to `index` is handed back, not started. */
+  /** Hands back tasks assigned up to `index` instead of starting them. */
   doubtThrough(index: number): void {
     this.#doubtedThrough = Math.max(this.#doubtedThrough, index);
   }
@@ -33,7 +32,7 @@ export class AwaitingTasks extends DefinitionQueue {
     for (const running of this.remove(() => true)) this.#options.handBack(running, reason);
   }
 
-  /** Starts what can be started now. */
+  /** Starts every task that is ready. */
   startAll(): void {
     const { holdsLease, handBack, start } = this.#options;
     if (this.size === 0 || !holdsLease()) return;

@@ -1,4 +1,4 @@
-// Assigned tasks that wait for their definitions, which come from the recent log or else from Redis.
+// Queues assigned tasks until their definitions are available, from the recent log or from Redis.
 import {
   isPrefetched,
   PREFETCH_WAIT_MS,
@@ -10,7 +10,7 @@ import type { EdgeLog } from "../../rpc/transport/status.js";
 import { type StartLimited, StartLimitTimer } from "../attempts/start-limit.js";
 import { machineMs } from "../attempts/machine-clock.js";
 
-/** Wait after a read that returned nothing. */
+/** Delay after a read that returned nothing. */
 const FETCH_RETRY_MS = 250;
 
 export interface DefinitionSources {
@@ -27,7 +27,7 @@ export interface DefinitionSources {
 }
 
 export interface DefinitionQueueOptions extends DefinitionSources {
-  /** It is worth calling `drain` again. */
+  /** Signals that `drain` may make progress. */
   readonly onReady: () => void;
   /** A prefetched task has waited too long, and was removed. */
   readonly giveBack: (running: RunningTask) => void;
@@ -82,7 +82,7 @@ export class DefinitionQueue {
     this.#tasks.clear();
   }
 
-  /** Reads nothing more from Redis. */
+  /** Stops reading from Redis. */
   stop(): void {
     this.#stopped = true;
     clearTimeout(this.#retry);

@@ -1,5 +1,5 @@
-// What handlers ask of the mesh while they run, for those of a node and of an external worker alike. It is tried
-// again for them as long as that makes sense: their attempt would fail for an election otherwise.
+// Serves the mesh requests of running handlers, in both nodes and external workers. Temporary failures are
+// retried, so that an election does not fail the attempt.
 import { createHash } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
@@ -39,11 +39,11 @@ import {
 } from "../attempts/mesh-requests.js";
 import type { StoredStep } from "../attempts/step-log.js";
 
-/** For how long new tries are begun. */
+/** How long new retries may start. */
 const RETRY_FOR_MS = 30_000;
-/** Of the results that a handler is given together, as JSON. */
+/** Maximum total JSON size of the results that a handler receives in one call. */
 const MAX_RESULTS_BYTES = 4 * 1_048_576;
-/** Shortest wait between two tries. */
+/** Minimum delay between retries. */
 const RETRY_MS = 200;
 /** Older nodes cannot list results, and allow this many dependencies. */
 const MAX_SINGLE_READS = 100;
@@ -57,10 +57,10 @@ const RELATIONS = {
 };
 const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
 
-/** The way into the mesh. What it throws is a QueueError or a MeshRefusal where the call was refused. */
+/** The mesh calls that handlers need. A rejected call throws QueueError or MeshRefusal. */
 export interface MeshAccess {
   submit(request: SubmitTaskRequest, signal: AbortSignal): Promise<SubmitTaskResponse>;
-  /** A task as it stands. */
+  /** Reads a task's current state. */
   get(request: GetTaskRequest, signal: AbortSignal): Promise<Task>;
   /** A batch is shared, so no single attempt may abort it. */
   recordSteps(request: RequestOf<"recordSteps">): Promise<ResponseOf<"recordSteps">>;
@@ -101,7 +101,10 @@ export class HandlerCalls {
     });
   }
 
-  /** Never rejects. @param signal nobody waits for the answer any more */
+  /**
+   * Never rejects.
+   * @param signal aborted when the response is no longer needed
+   */
   async answer(task: AskingTask, asked: MeshRequest, signal: AbortSignal): Promise<MeshAnswer> {
     // Each request in flight may listen, and `MeshRequests` limits their number.
     setMaxListeners(0, signal);
@@ -156,14 +159,14 @@ export class HandlerCalls {
     }
   }
 
-  /** However often it is sent, it stays one task: its id is fixed. */
+  /** The child's ID is deterministic, so resends create no duplicate. */
   async #submit(parent: AskingTask, asked: ChildRequest, signal: AbortSignal): Promise<MeshAnswer> {
     if (asked.exists === true)
       return { kind: "submitted", id: childId(parent.taskId, asked.type, asked.child) };
     const request = childOf(parent, asked);
     const submitted = await unlessGone(signal, () => this.#mesh.submit(request, signal));
     this.#childIndexes.set(parent, Math.max(this.#minIndex(parent), submitted?.index ?? 0));
-    // Else an earlier attempt has submitted it, and it has long ended.
+    // If the task is gone, an earlier attempt submitted it and it finished long ago.
     return { kind: "submitted", id: submitted?.task?.id ?? request.id };
   }
 
@@ -332,7 +335,7 @@ async function unlessGone<T>(signal: AbortSignal, call: () => Promise<T>): Promi
   }
 }
 
-/** NaN, Infinity and invalid dates arrive as null, and must not pass for omitted options. */
+/** NaN, Infinity and invalid dates arrive as null, and must not be mistaken for omitted options. */
 function rejectNull(field: string, value: unknown): unknown {
   if (value === null)
     throw invalidField(field, "must not be NaN, Infinity, null or an invalid Date");
@@ -362,16 +365,15 @@ function refused({ code, message, field, retryAfterMs }: Problem): MeshAnswer {
   return { kind: "refused", code, message, field, retryAfterMs };
 }
 
-// Ids of tasks that handlers submit: they follow from the parent's, so that an attempt that runs again, on
-// whichever node, submits the same tasks.
+// Child IDs derive from the parent's ID, so a retry on any node submits the same tasks.
 
-/** Of a ULID: the characters of its time, and those behind them. */
+/** Lengths of the timestamp and of the remainder of a ULID. */
 const TIME_LENGTH = 10;
 const REST_LENGTH = 16;
-/** Crockford's base 32, as ULIDs have it. */
+/** Crockford's base 32, as used in ULIDs. */
 const DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
-/** @param child tells the task from others of its type that the parent submits */
+/** @param child distinguishes the task from the parent's other children of that type */
 function childId(parentId: string, type: string, child: string): string {
   const digest = createHash("sha256")
     .update(JSON.stringify([parentId, type, child]))

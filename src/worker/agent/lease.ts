@@ -1,6 +1,7 @@
-// How long this node may believe that its tasks are its own. Pure: the caller brings the time.
+// The worker's lease, which determines how long it may assume that it owns its tasks. `WorkerLease` is pure and
+// takes the time as an argument.
 
-/** Keepalives whose answer is awaited; past it the oldest is forgotten, its late answer ignored. */
+/** Maximum keepalives awaiting a response. Above it, the oldest is dropped and its late response ignored. */
 export const MAX_OUTSTANDING_KEEPALIVES = 64;
 
 /** Some may be late or lost. */
@@ -22,7 +23,7 @@ export function keepaliveIntervalMs(leaseMs: number): number {
  * Invariant: `expiresAtMs()` never decreases, except through `revoke()`.
  */
 export class WorkerLease {
-  /** In the order of sending; sequences ascend. */
+  /** In send order, so sequences ascend. */
   readonly #sentAtMs = new Map<number, number>();
   #expiresAtMs = Number.NEGATIVE_INFINITY;
   #renewedAtMs = Number.NEGATIVE_INFINITY;
@@ -43,7 +44,7 @@ export class WorkerLease {
   granted(sequence: number, leaseMs: number): boolean {
     const sentAtMs = this.#sentAtMs.get(sequence);
     if (sentAtMs === undefined) return false;
-    // Older keepalives can only grant less: forget them with this one.
+    // Older keepalives can only grant less, so drop them too.
     for (const known of this.#sentAtMs.keys()) {
       if (known > sequence) break;
       this.#sentAtMs.delete(known);
@@ -75,17 +76,17 @@ export class WorkerLease {
   }
 }
 
-// The lease with its timers: when to ask the leader for it anew, and when it has run out.
+// TimedLease adds the timers for renewal and expiry.
 
 export interface TimedLeaseOptions {
-  /** Expected length, until a grant names it. */
+  /** The expected duration, until a grant specifies it. */
   readonly leaseMs: number;
   /** Monotonic, milliseconds. */
   readonly monotonicMs: () => number;
-  /** It is time for a keepalive. */
+  /** Called when a keepalive is due. */
   readonly onBeat: () => void;
   readonly onExpired: () => void;
-  /** It was gained, or is lost: called before anything is done about it. */
+  /** Called when the lease is gained or lost, before any other action. */
   readonly onChange: (isHeld: boolean) => void;
 }
 
@@ -96,7 +97,7 @@ export class TimedLease {
   #wasHeld = false;
   #beatMs = 0;
   #beat: NodeJS.Timeout | undefined;
-  /** Not later than the lease runs out: one that is early looks at the clock and is set anew. */
+  /** Fires no later than the expiry. If it is early, it checks the clock and is rearmed. */
   #expiry: NodeJS.Timeout | undefined;
 
   constructor(options: TimedLeaseOptions) {
@@ -113,14 +114,14 @@ export class TimedLease {
     clearTimeout(this.#expiry);
   }
 
-  /** Number of a keepalive that leaves now. */
+  /** Records a keepalive sent now and returns its sequence number. */
   nextKeepalive(): number {
     this.#sequence += 1;
     this.#lease.sent(this.#sequence, this.#options.monotonicMs());
     return this.#sequence;
   }
 
-  /** False where the answer is to no keepalive that still counts. */
+  /** Returns false if the response is to a stale keepalive. */
   granted(sequence: number, leaseMs: number): boolean {
     if (!this.#lease.granted(sequence, leaseMs)) return false;
     if (this.#beat !== undefined) this.#pace(leaseMs);
@@ -129,7 +130,7 @@ export class TimedLease {
     return true;
   }
 
-  /** Gives it up at once. */
+  /** Gives up the lease immediately. */
   revoke(): void {
     this.#lease.revoke();
     clearTimeout(this.#expiry);
@@ -137,7 +138,10 @@ export class TimedLease {
     this.#noteChange();
   }
 
-  /** Looks at the clock, which a timer may have missed: calls `onExpired` where it has run out. False then. */
+  /**
+   * Checks the clock, because the timer may be late. If the lease has expired, calls `onExpired` and returns
+   * false.
+   */
   check(): boolean {
     const isHeld = this.#noteChange();
     if (isHeld) this.#arm();
@@ -149,7 +153,7 @@ export class TimedLease {
     return this.#lease.isHeld(this.#options.monotonicMs());
   }
 
-  /** How long it is held yet, in milliseconds; not above 0 where it is not. */
+  /** Remaining time in milliseconds. Zero or negative if the lease is not held. */
   leftMs(): number {
     return this.#lease.expiresAtMs() - this.#options.monotonicMs();
   }

@@ -9,25 +9,25 @@ import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-limits.js";
 import type { CannotOpen } from "../../security/encryption/seals.js";
 import { failure } from "../attempts/outcome.js";
 
-// Reports that the log does not show yet. The log is their acknowledgement: until it ends the
-// attempt, a report is sent again to whoever leads.
+// ReportOutbox holds reports until the log acknowledges them by ending the attempt. Until then, they are resent
+// to each new leader.
 
 /** Each batch of reports costs a log entry, and so a sync on every node. */
 const LINGER_MS = 10;
 /**
- * Large results that may be sent and not yet in the log, in characters. Keepalives share their
- * stream, and a worker whose keepalives wait too long reconnects and sends everything again.
+ * Maximum characters of large results that are sent but not yet in the log. Keepalives share the stream, and a
+ * worker whose keepalives wait too long reconnects and resends everything.
  */
 const MAX_UNACKNOWLEDGED_LENGTH = 1_048_576;
 /** Smaller reports are held back only after a reset. */
 const LARGE_REPORT_LENGTH = 2_048;
-/** A report is undeliverable once so many streams were reset while it was the only large one on them. */
+/** A report is undeliverable after this many stream resets in which it was the only large report. */
 const MAX_RESETS = 4;
 
 export class ReportOutbox {
   readonly #send: (reports: readonly TaskReport[]) => void;
   readonly #reports = new PassingMap<string, TaskReport>();
-  /** Of this turn, not sent yet; a replayed log ends many of them in the same turn. */
+  /** Unsent reports from this event loop iteration. A log replay ends many of them before they are sent. */
   #fresh: TaskReport[] = [];
   /** Reports that wait for room in the window, oldest first. */
   readonly #held = new Set<TaskReport>();
@@ -41,27 +41,27 @@ export class ReportOutbox {
   #endOfTurn: NodeJS.Immediate | undefined;
   #onEmpty: (() => void) | undefined;
 
-  /** @param send hands reports to the leader, where one is attached; else they are sent again later */
+  /** @param send sends reports to the leader if one is attached. Otherwise they are resent later. */
   constructor(send: (reports: readonly TaskReport[]) => void) {
     this.#send = send;
   }
 
-  /** Reports that the log does not show yet. */
+  /** Number of unacknowledged reports. */
   get size(): number {
     return this.#reports.size;
   }
 
-  /** What the log does not show yet, sent or not. */
+  /** All unacknowledged reports, sent or not. */
   all(): readonly TaskReport[] {
     return [...this.#reports.values()];
   }
 
-  /** Whether a report on the task waits for the log to show it. */
+  /** Whether the task has an unacknowledged report. */
   has(taskId: string): boolean {
     return this.#reports.has(taskId);
   }
 
-  /** Drops reports on attempts that are no longer there, as after a snapshot was restored. */
+  /** Drops reports for attempts that no longer exist, for example after a snapshot restore. */
   keepOnly(isCurrent: (taskId: string, fence: number) => boolean): void {
     for (const { taskId, fence } of this.#reports.values()) {
       if (!isCurrent(taskId, fence)) this.#remove(taskId);
@@ -70,7 +70,7 @@ export class ReportOutbox {
   }
 
   /**
-   * Reports of one turn of the event loop travel together.
+   * Adds a report. Reports from one event loop iteration are sent together.
    *
    * @param mayLinger no slot is waiting for this report, so it can wait for a larger batch
    */
@@ -135,7 +135,7 @@ export class ReportOutbox {
     if (resets >= MAX_RESETS) this.add(undeliverableReport(report, address));
   }
 
-  /** A leader was found: it may know none of them. */
+  /** Resends all reports to a newly attached leader, which may have none of them. */
   resend(): void {
     this.#held.clear();
     this.#inFlight.clear();
@@ -143,7 +143,7 @@ export class ReportOutbox {
     this.#sendWithinLimit(this.all());
   }
 
-  /** The log has ended these attempts, by our reports or otherwise. */
+  /** Removes the report of an attempt that the log has ended, for whatever reason. */
   acknowledge(change: QueueChange): void {
     const running = "running" in change ? change.running : undefined;
     if (running === undefined || change.kind === "assigned") return;
@@ -165,15 +165,15 @@ export class ReportOutbox {
   }
 }
 
-// Reports in messages that the leader takes: results have up to a megabyte each, and a worker that finds
-// a leader again may have many of them to tell.
+// Reports are split to fit the leader's message limit. A result can be a megabyte, and a reconnecting worker
+// may have many to send.
 
-/** Room for what a report has besides its texts, and for the message around it. */
+/** Allowance for a report's other fields and for the enclosing message. */
 const OVERHEAD_BYTES = 256;
-/** Of one UTF-16 unit in UTF-8, at most. */
+/** Maximum UTF-8 bytes per UTF-16 code unit. */
 const BYTES_PER_UNIT = 3;
 
-/** The reports in their order, in as many parts as it takes for each to fit one message. */
+/** Splits reports, in order, into parts that each fit one message. */
 export function* reportMessages(
   reports: readonly TaskReport[],
   maxBytes = MAX_ATTACH_MESSAGE_BYTES,
@@ -208,7 +208,7 @@ function lengthOf({ taskId, outcome }: TaskReport): number {
   }
 }
 
-/** The attempt is retried: by then the limit may be higher, or another worker may run it. */
+/** The failure is retryable, because the limit may be raised or another worker may run the task. */
 function undeliverableReport(report: TaskReport, address: string): TaskReport {
   const { outcome } = report;
   const bytes = outcome?.$case === "result" ? Buffer.byteLength(outcome.value) : lengthOf(report);
@@ -232,8 +232,8 @@ export function handBackReport(
   };
 }
 
-// How an attempt ends that cannot begin, as this node cannot open what the handler is to be given. It is a failure
-// like others: tried again after a while, by a node that may have the key, and dead one day, which can be retried.
+// The report for an attempt whose input this node cannot decrypt. It is an ordinary retryable failure, because
+// another node may have the key. A task that dies of it can be retried.
 
 export function unopenedReport(
   { assignment: { taskId }, fence, assignedAtMs }: RunningTask,
@@ -248,21 +248,21 @@ export function unopenedReport(
   };
 }
 
-// The newest progress of the tasks that run here, on its way to the leader. It is worth what it is in
-// this moment: what finds no leader is let go.
+// ProgressOutbox batches the latest progress of running tasks. Progress goes stale quickly, so it is dropped if
+// no leader is attached.
 
-/** What is reported within this time travels together. */
+/** Progress reported within this time is sent together. */
 const PROGRESS_BATCH_MS = 100;
 /** With values of the maximum size, a message stays below 1 MiB. */
 const PROGRESS_BATCH_TASKS = 100;
 
 export class ProgressOutbox {
   readonly #send: (progress: readonly TaskProgress[]) => void;
-  /** By task: bounded by the slots, as only running tasks report. */
+  /** By task. Bounded by the number of slots, because only running tasks report. */
   readonly #newest = new Map<string, TaskProgress>();
   #timer: NodeJS.Timeout | undefined;
 
-  /** @param send hands it to the leader, where one is attached */
+  /** @param send sends progress to the leader, if one is attached */
   constructor(send: (progress: readonly TaskProgress[]) => void) {
     this.#send = send;
   }
@@ -273,7 +273,7 @@ export class ProgressOutbox {
     this.#timer ??= setTimeout(() => this.flush(), PROGRESS_BATCH_MS);
   }
 
-  /** Sends what waits, before the report that ends its attempt. */
+  /** Sends pending progress. Call it before the report that ends the attempt. */
   flush(): void {
     clearTimeout(this.#timer);
     this.#timer = undefined;
@@ -285,21 +285,21 @@ export class ProgressOutbox {
     }
   }
 
-  /** Drops what waits. */
+  /** Drops pending progress. */
   stop(): void {
     clearTimeout(this.#timer);
     this.#newest.clear();
   }
 }
 
-// What handlers have written down, on its way to the leader: many lines to a message. What no leader
-// takes stays for the next one, up to a bound; lines past it are let go.
+// LogOutbox batches handler log lines. While no leader is attached, it buffers them up to a limit and drops the
+// rest.
 
-/** What is written within this time travels together. */
+/** Lines written within this time are sent together. */
 const LOG_BATCH_MS = 250;
-/** Most that waits, and so most of one message, in characters. */
+/** Maximum buffered characters, which also limits one message. */
 const MAX_WAITING_LENGTH = 524_288;
-/** Lines count for more than their text. */
+/** Size added to each line's text. */
 const LINE_OVERHEAD = 64;
 
 export class LogOutbox {
@@ -309,12 +309,12 @@ export class LogOutbox {
   #waitingLength = 0;
   #timer: NodeJS.Timeout | undefined;
 
-  /** @param send hands lines to the leader; false where none is attached */
+  /** @param send sends lines to the leader, or returns false if none is attached */
   constructor(send: (logs: readonly TaskLog[]) => boolean) {
     this.#send = send;
   }
 
-  /** Keeps a line until the next batch; past the bound of what waits, lines are dropped. */
+  /** Buffers a line until the next batch, or drops it if the buffer is full. */
   add(taskId: string, fence: number, line: TaskLogLine): void {
     const length = line.message.length + line.fields.length + LINE_OVERHEAD;
     if (this.#waitingLength + length > MAX_WAITING_LENGTH) return;
@@ -326,7 +326,7 @@ export class LogOutbox {
     this.#timer ??= setTimeout(() => this.flush(), LOG_BATCH_MS);
   }
 
-  /** Sends what waits, before the report that ends its attempt. */
+  /** Sends buffered lines. Call it before the report that ends the attempt. */
   flush(): void {
     clearTimeout(this.#timer);
     this.#timer = undefined;
@@ -335,7 +335,7 @@ export class LogOutbox {
     this.#waitingLength = 0;
   }
 
-  /** Drops what waits. */
+  /** Drops buffered lines. */
   stop(): void {
     clearTimeout(this.#timer);
     this.#logs.clear();

@@ -1,19 +1,18 @@
-// Finds out that this process stood still: a handler that never yielded, a long collection of garbage,
-// a machine too busy, SIGSTOP. Whatever was true before, such as a lease or leadership, may have
-// ended meanwhile.
+// Detects stalls of this process, such as a blocking handler, a long garbage collection, an overloaded machine
+// or SIGSTOP. A lease or leadership may have expired during a stall.
 
 /**
- * Beats in the shortest stall that somebody listens for: how exactly its length is known. With the default
- * timings a beat is as long as a tick of Raft, and one wake-up of the process does for both.
+ * Checks per shortest watched stall, which sets the measurement precision. With default timings the interval
+ * equals a Raft tick, so one wakeup serves both.
  */
 const BEATS_PER_STALL = 6;
 
 export interface StallWatchOptions {
   /** Monotonic, milliseconds. */
   readonly monotonicMs: () => number;
-  /** Stalls longer than this are counted and told of. */
+  /** Stalls longer than this are counted and reported. */
   readonly countedMs: number;
-  /** A stall that is counted; the listeners have been told. */
+  /** Called for a counted stall, after the listeners. */
   readonly onCounted: (stallMs: number) => void;
 }
 
@@ -28,8 +27,8 @@ interface Listener {
 }
 
 /**
- * A timer beats; between two beats the event loop cannot have turned much. Who acts on something that
- * a stall may have ended calls `look()` first: after a stall other callbacks may come before the timer.
+ * Measures the gaps between timer callbacks. Call `look()` before acting on state that a stall may have
+ * invalidated, because other callbacks can run before the timer.
  */
 export class StallWatch {
   readonly #options: StallWatchOptions;
@@ -45,28 +44,25 @@ export class StallWatch {
     this.#shortestMs = options.countedMs;
   }
 
-  /** Before `start()`. Listeners are told in their order, before anything that called `look()` goes on. */
+  /** Adds a listener. Call it before `start()`. Listeners run in order, before `look()` returns. */
   onStall(longerThanMs: number, tell: (stallMs: number) => void): void {
     this.#listeners.push({ longerThanMs, tell });
     this.#shortestMs = Math.min(this.#shortestMs, longerThanMs);
   }
 
-  /**
-   * Begins to look for stalls of the event loop, several times within the shortest that anyone asks
-   * for.
-   */
+  /** Starts checking for stalls, several times within the shortest threshold. */
   start(): void {
     this.#beatAtMs = this.#options.monotonicMs();
     this.#timer = setInterval(() => this.look(), this.#shortestMs / BEATS_PER_STALL);
   }
 
-  /** Looks no more; what was counted stays. */
+  /** Stops checking and keeps the counts. */
   stop(): void {
     clearInterval(this.#timer);
     this.#timer = undefined;
   }
 
-  /** Tells of a stall that has just ended, if there was one. */
+  /** Reports a stall that has just ended, if there was one. */
   look(): void {
     if (this.#timer === undefined) return;
     const nowMs = this.#options.monotonicMs();
@@ -81,7 +77,7 @@ export class StallWatch {
     onCounted(stallMs);
   }
 
-  /** Stalls since the start, and the longest, in milliseconds. */
+  /** The number of stalls since the start, and the longest in milliseconds. */
   counts(): StallCounts {
     return { stalls: this.#stalls, longestStallMs: this.#longestMs };
   }

@@ -34,7 +34,7 @@ export class StartPermit {
     return this.#coversAllTasks ? this.#untilMs : Number.POSITIVE_INFINITY;
   }
 
-  /** The length to ask for. A permit that expired on its way would keep a distant worker idle. */
+  /** The duration to request. A permit that expired in transit would keep a distant worker idle. */
   get neededMs(): number {
     return this.#neededMs;
   }

@@ -1,5 +1,5 @@
-// The worker of this node: it reads its assignments in the log, runs them while it holds the
-// leader's lease, and reports how they ended.
+// The worker agent reads its assignments from the log, runs them while it holds a lease from the leader, and
+// reports their outcomes.
 import type { DefinitionSources } from "./definition-queue.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -41,7 +41,7 @@ import { machineMs } from "../attempts/machine-clock.js";
 import { payloadText } from "../../wire/payload.js";
 
 const SETTLE_ON_STOP_MS = 3_000;
-/** What a handler is told when the log ends its attempt. */
+/** The abort reason that a handler gets when the log ends its attempt. */
 const ABORT_REASONS = {
   finished: "superseded",
   released: "superseded",
@@ -101,18 +101,18 @@ export class WorkerAgent {
     this.executor.onWake(this.#wakes);
   }
 
-  /** Begins to ask for leases, several times within each. */
+  /** Starts sending keepalives, several per lease. */
   start(): void {
     this.#lease.start();
   }
 
-  /** Takes no more work, and finishes or hands back what there is; stays tied to the leader. */
+  /** Stops taking tasks, and finishes or hands back the current ones. Stays attached to the leader. */
   async drain(graceMs: number): Promise<void> {
     this.#awaiting.handBackAll("the node is drained");
     await this.executor.stop(graceMs);
   }
 
-  /** Finishes or hands back what runs, and waits until the log shows it. */
+  /** Finishes or hands back running tasks, and waits for the log to acknowledge them. */
   async stop(graceMs: number): Promise<void> {
     this.#wakes.leave();
     await this.executor.stop(graceMs);
@@ -125,7 +125,7 @@ export class WorkerAgent {
     this.#logs.stop();
   }
 
-  /** How long the lease is held yet, in milliseconds; undefined where it is not. */
+  /** Remaining lease time in milliseconds. Undefined if the lease is not held. */
   get leaseLeftMs(): number | undefined {
     return this.#lease.isHeld() ? this.#lease.leftMs() : undefined;
   }
@@ -135,7 +135,7 @@ export class WorkerAgent {
     return this.#lease.ageMs();
   }
 
-  /** A leader answers: ask for the lease, and tell it what an earlier one may not have heard. */
+  /** Attaches to a leader. Requests the lease and resends what an earlier leader may have missed. */
   attached(channel: LeaderChannel): void {
     this.#channel = channel;
     this.#keepalive();
@@ -154,7 +154,7 @@ export class WorkerAgent {
     this.#recalledIndex = 0;
   }
 
-  /** The stream to the leader ended; the lease that it granted runs on. */
+  /** The stream to the leader ended. Its lease stays valid until it expires. */
   detached(channel: LeaderChannel): void {
     if (this.#channel === channel) this.#channel = undefined;
   }
@@ -164,7 +164,10 @@ export class WorkerAgent {
     this.#outbox.streamReset(address);
   }
 
-  /** A node that was frozen or cut off applies assignments that others have long since been given. */
+  /**
+   * Handles a lease grant. A node that was frozen or partitioned may have applied assignments that were since
+   * given to others.
+   */
   leaseGranted(grant: LeaseGrant): void {
     const { sequence, leaseMs, index, recallIndex = 0 } = grant;
     this.#options.lookForStall?.();
@@ -180,7 +183,7 @@ export class WorkerAgent {
     this.#awaiting.startAll();
   }
 
-  /** The event loop stood still for longer than the lease: what was granted before counts no more. */
+  /** The event loop stalled for longer than the lease, so earlier grants are void. */
   stalled(): void {
     this.#lease.revoke();
     this.#giveUp(STALLED);
@@ -193,10 +196,10 @@ export class WorkerAgent {
   }
 
   /**
-   * The leader takes back what it has assigned up to `index`: nothing of it runs here, or is started
-   * here, from now on, whatever lease may still be granted.
+   * The leader revokes its assignments up to `index`. None of them continues or starts here, even if a lease is
+   * granted later.
    *
-   * @returns how attempts ended that the log still shows as running
+   * @returns the reports of finished attempts that the log still shows as running
    */
   revoked(index: number): readonly TaskReport[] {
     this.#options.lookForStall?.();
@@ -207,8 +210,8 @@ export class WorkerAgent {
   }
 
   /**
-   * An entry was applied to the table: what it gives to this node is started once the lease allows
-   * it, what it ends is acknowledged or stopped.
+   * Handles an applied entry. Its assignments to this node start once the lease allows. Attempts that it ends
+   * are acknowledged or aborted.
    */
   entryApplied({ index, changes }: { index: number; changes: readonly QueueChange[] }): void {
     this.#options.lookForStall?.();
@@ -237,10 +240,10 @@ export class WorkerAgent {
   }
 
   /**
-   * A snapshot has taken the place of the table: what it no longer gives to this node is taken away,
-   * and what it gives to it is new, except what an older process ran.
+   * Reconciles with a restored snapshot. Aborts attempts that are no longer assigned to this node and queues
+   * new ones, except those that an earlier process ran.
    *
-   * @param bornAtIndex what was assigned up to here ran in an older process
+   * @param bornAtIndex assignments up to this index ran in an earlier process
    */
   restored(bornAtIndex: number): void {
     const { table, nodeId } = this.#options;
@@ -350,14 +353,14 @@ export class WorkerAgent {
     this.executor.abortAll("lease-lost");
     for (const { taskId, fence } of held) {
       const running = this.#options.table.get(taskId);
-      // The leader may still count them as ours: it then learns that they are not run here.
+      // The leader may still consider them assigned to this worker, so hand them back.
       if (running?.fence === fence) this.#handBack(running, reason);
     }
   }
 
   /** Needs no lease: the leader accepts a report exactly if the log has not ended its attempt. */
   #send(reports: readonly TaskReport[]): void {
-    // What was said before the end: after it the leader takes nothing more of the attempt.
+    // Send progress and logs first. The leader ignores them once the attempt has ended.
     this.#progress.flush();
     this.#logs.flush();
     this.#channel?.reports(reports);
@@ -379,9 +382,8 @@ export class WorkerAgent {
   }
 }
 
-// What the worker of a node is given: the tables that it reads, an executor, and a way to the leader.
 
-/** The way to the leader, while there is one. */
+/** The connection to the current leader. */
 export interface LeaderChannel {
   keepalive(keepalive: WorkerKeepalive): void;
   reports(reports: readonly TaskReport[]): void;
@@ -399,7 +401,7 @@ export interface WorkerAgentOptions {
   readonly definitions: { get(taskId: string): TaskDefinition | undefined };
   /** Default: no task has one. */
   readonly hasOrderedKey?: (running: RunningTask, definition: TaskDefinition) => boolean;
-  /** Newest entry that was on disk when this process started: what it assigned ran in an older one. */
+  /** The last log index on disk when this process started. Assignments up to it ran in an earlier process. */
   readonly bornAtIndex: number;
   readonly executor: (
     report: (report: TaskReport) => void,
@@ -409,17 +411,17 @@ export interface WorkerAgentOptions {
   ) => Executor;
   /** Resumes the task of a suspended run. Default: nothing is sent. */
   readonly wake?: SendWake;
-  /** Hears how long the lease still is, whenever it is granted, in milliseconds. */
+  /** Called on each grant with the remaining lease time in milliseconds. */
   readonly onLease?: (leftMs: number) => void;
-  /** The lease was gained, or is lost with what runs at this moment. Default: nobody wants to know. */
+  /** Called when the lease is gained or lost, with the number of running attempts. */
   readonly onLeaseChange?: (isHeld: boolean, running: number) => void;
   /** Whether a caller is waiting for a report to become durable, so that none may linger. Default: no. */
   readonly isReportAwaited?: (() => boolean) | undefined;
-  /** Calls `stalled()` at once where the event loop has just stood still. Default: nobody watches. */
+  /** Calls `stalled()` immediately if the event loop has just stalled. Default: no stall detection. */
   readonly lookForStall?: () => void;
-  /** Definitions that are not in the log's recent part; throws while Redis is down. */
+  /** Fetches definitions that are not in the recent log. Throws while Redis is down. */
   readonly fetchDefinitions: DefinitionSources["fetchDefinitions"];
-  /** Opens what definitions say. Default: nothing of them is sealed. */
+  /** Decrypts definitions. Default: they are assumed to be unencrypted. */
   readonly seals?: Seals | undefined;
   /** Monotonic, milliseconds. */
   readonly monotonicMs: () => number;

@@ -1,5 +1,4 @@
-// What a handler is given beside its task: the one place where what it says is held to its bounds,
-// whichever thread it runs in.
+// Builds the context passed to a handler. It enforces the limits on logs and progress in every kind of thread.
 import { HandlerRun, type RunAttempt } from "./handler-run.js";
 import {
   type EventOptions,
@@ -18,7 +17,7 @@ import { own } from "./own-builtins.js";
 import { type Progress, progressOf } from "./progress.js";
 import type { ReplayPlan } from "./replay.js";
 
-/** Shortest time between two reported values of progress, so that a handler cannot flood the node. */
+/** Minimum interval between progress reports, so that a handler cannot flood the node. */
 export const PROGRESS_INTERVAL_MS = 200;
 
 export interface AttemptContextOptions extends RunAttempt {
@@ -30,22 +29,22 @@ export interface AttemptContextOptions extends RunAttempt {
 /** Lines that a suspended run keeps for the attempt that continues it. */
 const MAX_KEPT_LINES = 100;
 
-/** Under which a context keeps how to see its signal: out of sight, yet found through what wraps or inherits from it. */
+/** Key of a context's signal getter. It is hidden, but reachable through proxies and prototypes. */
 const SEE_SIGNAL = Symbol("signal");
 
 interface SeesSignal {
   readonly [SEE_SIGNAL]: () => AbortSignal;
 }
 
-/** Handlers may change it for themselves. */
+/** Captured because handlers may replace it. */
 const { defineProperty } = Object;
 
 /**
- * One accessor for every context: V8 keeps each that it meets, with all that it refers to, until it next looks
- * through the whole heap.
+ * All contexts share one accessor. V8 retains each distinct accessor, and everything it references, until the
+ * next full garbage collection.
  */
 const SIGNAL = {
-  // Read as it stands, whatever a handler has added to all objects.
+  // Ignores properties that a handler has added to Object.prototype.
   __proto__: null,
   get(this: SeesSignal): AbortSignal {
     return this[SEE_SIGNAL]();
@@ -54,7 +53,7 @@ const SIGNAL = {
   configurable: true,
 };
 
-/** The context of one attempt. Once it is closed, or its signal aborted, nothing more is heard. */
+/** The context of one attempt. Output is ignored once it is closed or its signal is aborted. */
 export class AttemptContext {
   readonly context: HandlerContext;
   readonly run: HandlerRun;
@@ -63,14 +62,14 @@ export class AttemptContext {
   #keptLines: LogLine[] | undefined;
   #allowance: LineAllowance | undefined;
   #over = false;
-  /** Monotonic, as the wall clock may be set while the handler runs. */
+  /** Monotonic, because the wall clock may change while the handler runs. */
   #progressAtMs = Number.NEGATIVE_INFINITY;
-  /** The newest value, where it came too soon after the one before. */
+  /** The latest progress value, if it was throttled. */
   #heldBack: Extract<Progress, { kind: "valid" }> | undefined;
   #hasWarnedOfProgress = false;
   #timer: NodeJS.Timeout | undefined;
 
-  /** @param onLife the suspended run needs its task back */
+  /** @param onLife called when the suspended run needs its task back */
   constructor(
     options: AttemptContextOptions,
     plan?: ReplayPlan,
@@ -122,7 +121,7 @@ export class AttemptContext {
     });
   }
 
-  /** The attempt that it belongs to now. */
+  /** The options of its current attempt. */
   get options(): AttemptContextOptions {
     return this.#options;
   }
@@ -137,7 +136,7 @@ export class AttemptContext {
     return true;
   }
 
-  /** The handler has ended: what was held back is said now. */
+  /** Called when the handler has finished. Flushes throttled progress and the count of dropped lines. */
   close(): void {
     this.#stopTimer();
     if (!this.#isOver()) {

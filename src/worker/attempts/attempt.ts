@@ -1,4 +1,4 @@
-// One run of a handler: started once, settled once, whatever the handler does in between or after.
+// One attempt of a task. It starts once and settles once, whatever the handler does.
 import type { HandlerFields } from "../../contract/resources/submission.js";
 import { KEY_HOLD_MS } from "../../contract/worker-protocol.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
@@ -12,7 +12,7 @@ import { own } from "./own-builtins.js";
 import { StopOrder } from "./stop-order.js";
 import type { StartLimited } from "./start-limit.js";
 
-/** What a node must know to run a task it was given. */
+/** The data that a node needs to run an assigned task. */
 export interface TaskAssignment extends HandlerFields, StartLimited {
   readonly taskId: string;
   /** Log index of the assignment. */
@@ -26,14 +26,14 @@ export interface TaskAssignment extends HandlerFields, StartLimited {
   readonly maxAttempts: number;
   /** Whether the task may have stored steps. */
   readonly resumed?: boolean | undefined;
-  /** 0: no bound. */
+  /** 0 means no timeout. */
   readonly timeoutMs: number;
-  /** W3C traceparent of the task; empty where it is not traced. */
+  /** W3C traceparent of the task. Empty if it is not traced. */
   readonly traceparent: string;
   readonly tracestate?: string | undefined;
-  /** Tasks whose end it has waited for. */
+  /** IDs of the task's dependencies. */
   readonly after: readonly string[];
-  /** A timeout is then reported only once the handler has returned, so that the key stays closed. */
+  /** If true, a timeout is reported only after the handler returns, so that the key stays blocked. */
   readonly hasOrderedKey?: boolean | undefined;
 }
 
@@ -43,17 +43,17 @@ export type AttemptTimes = Pick<TaskReport, "startedAtMs" | "finishedAtMs">;
 export interface AttemptHost {
   /** No attempt may start there from this time on, by the machine's monotonic clock. */
   permit(untilMs: number): void;
-  /** Has the attempt returned unless it has started. Resolves once it can no longer start. */
+  /** Returns the attempt unless it has started. Resolves once it can no longer start. */
   recall(number: number): Promise<void>;
 }
 
-/** Who hears what a running handler says. */
+/** Receives the events of a running handler. */
 export interface AttemptListener {
   /** The attempt is about to be sent to a host, which knows it by this number. */
   hosted?(host: AttemptHost, number: number): void;
   /** A host is about to call the handler. Reported only for attempts that have a timeout. */
   started?(): void;
-  /** When the handler really ran, from a host in which attempts wait for a slot. */
+  /** When the handler actually ran. Reported by hosts in which attempts wait for a slot. */
   ran?(startedAtMs: number, tookMs: number): void;
   /** 0 to 100, JSON text or both; at most every 200 ms, and once more at the end. */
   progress(percent: number | undefined, data?: string): void;
@@ -64,18 +64,18 @@ export interface AttemptListener {
 
 /** What all attempts of an executor share. */
 export interface AttemptOwner {
-  /** Runs the handler, in whichever thread; never rejects. */
+  /** Runs the handler in its thread. Never rejects. */
   readonly run: (attempt: Attempt, order: StopOrder) => Promise<AttemptResult>;
   readonly progress: (assignment: TaskAssignment, percent?: number, data?: string) => void;
   readonly line: (assignment: TaskAssignment, line: LogLine) => void;
-  /** Does what the handler asks of the mesh, until `signal` is aborted; never rejects. */
+  /** Performs a handler's mesh request until `signal` is aborted. Never rejects. */
   readonly ask: (
     assignment: TaskAssignment,
     request: MeshRequest,
     signal: AbortSignal,
   ) => Promise<MeshAnswer>;
   readonly nowMs: () => number;
-  /** The current end of the permit to start attempts. */
+  /** When the current permit to start attempts expires. */
   readonly permitUntilMs: () => number;
   /** The handler has returned, or will never be called. */
   readonly onReturned: (attempt: Attempt) => void;
@@ -83,7 +83,9 @@ export interface AttemptOwner {
   readonly onSettled: (attempt: Attempt, result: AttemptResult) => void;
 }
 
-/** Hears its own handler: what another thread said before it heard that it is to stop may still arrive. */
+/**
+ * Listens to its handler and ignores late events, which another thread may send before it learns of an abort.
+ */
 export class Attempt implements AttemptListener {
   readonly assignment: TaskAssignment;
   readonly taskType: RegisteredType;
@@ -94,7 +96,7 @@ export class Attempt implements AttemptListener {
   readonly #owner: AttemptOwner;
   readonly #order = new StopOrder();
   #stopTimeout: (() => void) | undefined;
-  /** Once true nothing of the handler's is heard any more. */
+  /** Once true, the handler's events are ignored. */
   #over = false;
   #hasLostLease = false;
   #host: AttemptHost | undefined;
@@ -110,8 +112,8 @@ export class Attempt implements AttemptListener {
   }
 
   /**
-   * When it began, and when it ends where that is now, milliseconds since the epoch. They are as far apart as it took, also
-   * where the clock was set meanwhile.
+   * Start and finish times in milliseconds since the epoch, assuming that it finishes now. Their difference is
+   * the true duration, even if the wall clock changed.
    */
   get times(): AttemptTimes {
     if (this.#measured !== undefined) return this.#measured;
@@ -119,7 +121,7 @@ export class Attempt implements AttemptListener {
     return { startedAtMs: this.#startedAtMs, finishedAtMs: this.#startedAtMs + tookMs };
   }
 
-  /** Runs the handler; where that is in this thread, its synchronous part runs before this returns. */
+  /** Runs the handler. If it is in this thread, its synchronous part runs before this returns. */
   start(): void {
     // In a host, the attempt may have to wait behind a handler that blocks the event loop.
     if (this.taskType.place !== "host") this.started();
@@ -160,7 +162,7 @@ export class Attempt implements AttemptListener {
     this.#order.isDraining = true;
   }
 
-  /** Tells the handler to stop. */
+  /** Aborts the handler. */
   abort(reason: AbortReason): void {
     this.#takeHeldFailure();
     if (!this.#end()) return;

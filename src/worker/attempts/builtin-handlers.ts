@@ -1,22 +1,22 @@
-// The task types that every node knows: enough to try the mesh, to load it and to see it retry.
+// Built-in task types for trying out a mesh, load testing it and demonstrating retries.
 import { setImmediate as nextTurn, setTimeout as delay } from "node:timers/promises";
 
 import { NonRetryableError, type TaskHandler, type TaskType } from "./handler.js";
 
-/** Longest `ms` that sleep and cpu take: a day. */
+/** Maximum `ms` for sleep and cpu: one day. */
 const MAX_MS = 86_400_000;
-/** Most failures that `fail` can be asked for: the bound of a task's attempts. */
+/** Maximum `times` for `fail`, equal to the limit on a task's attempts. */
 const MAX_TIMES = 1_000;
-/** How long cpu burns before its thread hears that it is to stop. */
+/** How long cpu runs between checks for an abort. */
 const CPU_SLICE_MS = 4;
 
-/** `process`: answers `{output}`; a string is taken as it is, anything else as its JSON text. */
+/** `process`: returns `{output}`. Uses a string as is, and any other data as JSON text. */
 const processHandler: TaskHandler = (task) => {
   const text = typeof task.data === "string" ? task.data : JSON.stringify(task.data);
   return { output: `Processed: ${text}` };
 };
 
-/** `sleep` `{ms}`: ends after that time, or at once when its signal is aborted. */
+/** `sleep` `{ms}`: finishes after that time, or immediately on abort. */
 const sleepHandler: TaskHandler = async (task, context) => {
   const ms = numberField(task.data, "ms", MAX_MS);
   await delay(ms, undefined, { signal: context.signal });
@@ -32,7 +32,7 @@ const failHandler: TaskHandler = (task, context) => {
   return { attempts: context.attempt };
 };
 
-/** `cpu` `{ms}`: keeps the processor busy for that long, in slices between which it hears that it is to stop. */
+/** `cpu` `{ms}`: uses the CPU for that long, checking for an abort between slices. */
 const cpuHandler: TaskHandler = async (task, context) => {
   const ms = numberField(task.data, "ms", MAX_MS);
   let burnedMs = 0;
@@ -48,7 +48,7 @@ const cpuHandler: TaskHandler = async (task, context) => {
   return { burnedMs: Math.round(burnedMs), rounds };
 };
 
-/** The types that a node has without any module of the user's. */
+/** The types that a node has without a handler module. */
 export const BUILTIN_TYPES: ReadonlyMap<string, TaskType> = new Map([
   ["process", { handler: processHandler, thread: false }],
   ["sleep", { handler: sleepHandler, thread: false }],

@@ -1,8 +1,8 @@
-// Records what the handler did on its own initiative.
+// Records the calls that a handler made independently of any outcome.
 //
 // Most calls are prompted by an outcome, so a replay that repeats the outcomes repeats the calls. An
-// *unprompted* call follows a native timer or I/O, and may be the result of a race against a step. It is
-// stored in a `call:N` marker before it has any effect, and a replay waits for it (replay.ts).
+// *unprompted* call follows a native timer or I/O, and may be the result of a race against a step. It is stored
+// in a `call:N` marker before it has any effect, and a replay waits for it (replay.ts).
 import { StepKind } from "../../gen/mesh/v1/steps.js";
 import { NonRetryableError } from "./handler.js";
 import type { StepLog, StoredStep } from "./step-log.js";
@@ -13,13 +13,13 @@ export interface Call {
   /** The same in every run. */
   readonly key: string;
   readonly isUnprompted: boolean;
-  /** The number of outcomes that the handler had got when it made the call. */
+  /** The number of outcomes that the handler had received when it made the call. */
   readonly after: number;
-  /** An earlier run has not stored its outcome. */
+  /** No earlier run stored its outcome. */
   isLive: boolean;
   /** Its outcome has a position, but has not reached the handler. */
   isSettling: boolean;
-  /** A marker names it as open. */
+  /** A marker lists it as open. */
   isListed: boolean;
 }
 
@@ -31,8 +31,8 @@ export interface CallMarker {
   /** The number of the first marker of the same run. */
   readonly run: number;
   /**
-   * When new outcomes reached the handler since the previous marker, on the same clock as `afterMs`. Log
-   * times would not do, because a stalled mesh commits late.
+   * When new outcomes reached the handler since the previous marker, on the same clock as `afterMs`. Log times
+   * are unsuitable because a stalled mesh commits late.
    */
   readonly arrivals: readonly (readonly [key: string, afterMs: number])[];
   /**
@@ -42,7 +42,7 @@ export interface CallMarker {
   readonly open?: readonly string[] | undefined;
 }
 
-/** Keeps a marker below the size limit of a step. The next one names the rest. */
+/** Keeps a marker below the size limit of a step. The next marker lists the rest. */
 const MAX_LISTED = 3_000;
 /** Limits the size of a marker. Only the latest arrivals are kept. */
 const MAX_ARRIVALS = 200;
@@ -52,7 +52,7 @@ const REQUEST_LABEL = /^(?:submit |results$)/;
 export class CallRecord {
   /** Calls whose outcome has not reached the handler. */
   readonly open = new Set<Call>();
-  /** The number of outcomes that have. */
+  /** The number of outcomes that have reached the handler. */
   deliveries = 0;
   /** Whether any call so far has followed a native timer or I/O. */
   hasUnprompted = false;
@@ -70,7 +70,7 @@ export class CallRecord {
   #lastNumber: number | undefined;
   #written: Promise<unknown> | undefined;
 
-  /** @param onWriteFailed returns what `written` does from then on */
+  /** @param onWriteFailed determines how `written` settles after a failed write */
   constructor(
     log: StepLog,
     elapsedMs: () => number,
@@ -114,12 +114,12 @@ export class CallRecord {
     return call.isUnprompted && this.#openSteps.size > (this.#openSteps.has(call) ? 1 : 0);
   }
 
-  /** Whether the handler has got another outcome since it made the call. */
+  /** Whether the handler has received another outcome since it made the call. */
   isOvertaken({ after }: Call): boolean {
     return this.deliveries > after;
   }
 
-  /** The number of the call's outcome among all that the handler has got, or Infinity. */
+  /** The ordinal of the call's outcome among all that the handler has received, or Infinity. */
   deliveredAs(key: string): number {
     return this.#deliveredAs.get(key) ?? Infinity;
   }

@@ -1,4 +1,4 @@
-// Judges whether a child's position has shifted, from the record and by calling the handler again.
+// Decides whether a child's position has shifted, using the record and repeated runs of the handler.
 import { StepKind } from "../../gen/mesh/v1/steps.js";
 import type { Evidence, Submission } from "./child-matching.js";
 import { type RecordedCall, recordedCalls } from "./departures.js";

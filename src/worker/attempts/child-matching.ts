@@ -9,7 +9,7 @@ import { type ExistingChild, shortDigest } from "./mesh-requests.js";
 
 /** If there are more children, all are identified by their position alone. */
 const MAX_READ = 10_000;
-/** The numbers of children that are read together. Reading stops when none of them exists. */
+/** Range of the number of children read in one batch. Reading stops when none of a batch exists. */
 const MIN_WINDOW = 4;
 const MAX_WINDOW = 64;
 
@@ -19,7 +19,7 @@ export interface Submission {
   readonly dataJson: string;
   /** Its `uniqueKey` may have named another task, which leaves no child at its position. */
   readonly mayBeShared: boolean;
-  /** The number of outcomes that the handler had got when it made the call. */
+  /** The number of outcomes that the handler had received when it made the call. */
   readonly after: number;
 }
 
@@ -37,8 +37,8 @@ export interface Evidence<Call> {
   /** Whether the earlier run continued after the child without another submission. */
   wasLast(child: ExistingChild): boolean;
   /**
-   * An assumption is contradicted. Returns true to continue regardless, or ends the run.
-   * @param fingerprint is the same in each replay, unless chance caused the contradiction
+   * Called when an assumption is contradicted. Returns true to continue regardless, or ends the run.
+   * @param fingerprint the same in each replay, unless randomness caused the contradiction
    */
   tolerates(fingerprint: string): boolean;
 }
@@ -74,7 +74,7 @@ export class ChildMatching<Call extends Submission> {
   #isTolerant = false;
   #isComplete = false;
 
-  /** @param first the position of the first call that it gets */
+  /** @param first the position of its first call */
   constructor(type: string, first: number, read: ReadChildren, evidence: Evidence<Call>) {
     this.#type = type;
     this.#first = first;
