@@ -1,7 +1,6 @@
-// Keeps what has ended within its bounds of age, count and size: looks now and then, and while something
-// is past them proposes its removal, a bounded number of tasks an entry.
-// The leader turns a size limit into a finish time before it proposes a removal, so applying the log
-// never depends on a measurement.
+// Keeps finished tasks within their age, count and size limits. It checks periodically and proposes removals, a
+// limited number per entry. A size limit is converted to a finish time before it is proposed, so applying the
+// log never depends on a measurement.
 import type { QueueControls } from "../../gen/mesh/v1/queue.js";
 import type { ExpireCommand, ExpireRule } from "../../gen/mesh/v1/command.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -13,9 +12,9 @@ import type { EntryProposer } from "./entry-proposer.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
 import { RetentionOverrides } from "./retention-overrides.js";
 
-/** Time between two looks. What has ended is kept at most this much longer than asked for. */
+/** Interval between checks. A task may outlive its limit by this much. */
 const LOOK_MS = 1_000;
-/** Removed by one entry: some milliseconds of Redis's time. */
+/** Takes a few milliseconds of Redis time per entry. */
 const MAX_EXPIRED_PER_ENTRY = 1_000;
 /** Limits the load that measuring sizes puts on Redis: 10,000 tasks per second on average. */
 const TASKS_MEASURED_PER_MS = 10;
@@ -50,9 +49,9 @@ export interface RetentionSettings {
 }
 
 export interface RetentionReader {
-  /** What `read` reads; rejects where what answers does not reflect the log up to `index`. */
+  /** Runs `read`. Rejects if Redis does not reflect the log up to `index`. */
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
-  /** Rejects while Redis cannot tell. */
+  /** Rejects while Redis is unavailable. */
   ended(queues: readonly string[]): Promise<readonly EndedTasks[]>;
   byteCutoff(status: TaskStatus, maxBytes: number, set: RetentionSet): Promise<ByteCutoff>;
   reclaimable(nowMs: number): Promise<Reclaimable>;
@@ -83,10 +82,10 @@ interface SizeLimit {
 export class Retention {
   readonly #parts: RetentionParts;
   #timer: NodeJS.Timeout | undefined;
-  /** Entry of the removal that Redis has not applied yet. */
+  /** Index of the removal that Redis has not applied yet. */
   #awaited = 0;
   #reached = 0;
-  /** Nothing is to be removed before, unless Redis reflects more than this by then. */
+  /** No removal is due before this time, unless Redis applies more entries. */
   #restsUntilMs = 0;
   #lookedAt = -1;
   readonly #sizeLimits = [false, true].flatMap((ownAge) =>
@@ -116,7 +115,7 @@ export class Retention {
     clearInterval(this.#timer);
   }
 
-  /** Redis reflects the log up to here: where a removal was part of it, there may be more to do. */
+  /** Records that Redis has applied the log up to `index`. If that includes a removal, checks for more. */
   redisReached(index: number): void {
     this.#reached = index;
     if (this.#awaited === 0 || index < this.#awaited) return;
@@ -196,7 +195,7 @@ export class Retention {
       const index = await proposer.expire(value);
       if (index > this.#reached) this.#awaited = index;
     } catch {
-      // Redis is away, or the leader is closing: there is another look, here or at the next leader.
+      // Redis is unavailable or the leader is closing. This leader or the next one will check again.
       this.#overrides.interrupted();
     } finally {
       this.#busy = false;
@@ -220,7 +219,7 @@ export class Retention {
     return { keyLimit: MAX_EXPIRED_PER_ENTRY, maxEventRecords };
   }
 
-  /** Read again after each await: the leader may have closed meanwhile. */
+  /** Call after each await, because the leader may have closed in the meantime. */
   #isStopped(): boolean {
     return this.#stopped;
   }
@@ -247,7 +246,7 @@ function keptShare(memory: RedisMemory | undefined): number | undefined {
   return PRESSURE_LEVELS.find(({ used }) => memory.usedBytes >= used * memory.maxBytes)?.kept;
 }
 
-/** The rules of those statuses that are past their bounds. */
+/** Returns a removal rule for each status that exceeds its limits. */
 export function rulesFor(
   ended: readonly EndedTasks[],
   settings: RetentionSettings,
@@ -263,7 +262,7 @@ export function rulesFor(
   });
 }
 
-/** When the first task that has ended is too old. */
+/** The time at which the first finished task exceeds its age limit. */
 function nextEndMs(ended: readonly EndedTasks[], settings: RetentionSettings): number {
   return Math.min(
     ...ended.map(({ status, oldestMs = Infinity }) => {

@@ -1,4 +1,4 @@
-// How running attempts end at the leader: by what their workers report, or because their node is lost.
+// Ends running attempts on the leader, when their worker reports a result or is lost.
 import type { TaskLog, TaskProgress, TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
@@ -36,9 +36,9 @@ export interface RunningAttemptsParts {
   readonly committedLog: Pick<CommittedLog, "appliedIndex">;
   readonly now: () => number;
   readonly random: () => number;
-  /** Shows how far running tasks have come. Default: nobody does. */
+  /** Stores the progress of running tasks. Default: it is discarded. */
   readonly keepProgress?: (all: readonly AttemptProgress[]) => void;
-  /** Keeps what handlers write down. Default: nobody does. */
+  /** Stores the log lines of handlers. Default: they are discarded. */
   readonly keepLines?: (all: readonly AttemptLines[]) => void;
   readonly logger: LeaderLogger;
 }
@@ -46,8 +46,8 @@ export interface RunningAttemptsParts {
 export class RunningAttempts {
   readonly #parts: RunningAttemptsParts;
   /**
-   * The newest report of each node on an assignment that this node has not applied itself, by node and
-   * task: however often a worker sends it again, no more than there are slots.
+   * Reports for assignments that the leader has not applied yet. Only the latest per node and task is kept, so
+   * the slot count bounds the size.
    */
   readonly #early = new Map<string, { readonly nodeId: string; readonly report: TaskReport }>();
 
@@ -55,7 +55,10 @@ export class RunningAttempts {
     this.#parts = parts;
   }
 
-  /** Ends attempts as their worker tells; what is not its own, or not the newest, is ignored. */
+  /**
+   * Ends the attempts that a worker reports. Reports with a stale fence or for another worker's task are
+   * ignored.
+   */
   report(nodeId: string, reports: readonly TaskReport[]): void {
     const rules = this.#rules();
     const { table, workers, committedLog, credit } = this.#parts;
@@ -81,13 +84,13 @@ export class RunningAttempts {
     }
   }
 
-  /** Keeps how far running tasks have come; what is not the node's own, or not the newest, is not. */
+  /** Stores the progress of running tasks, ignoring stale fences and other workers' tasks. */
   progress(nodeId: string, all: readonly TaskProgress[]): void {
     const current = this.#ofNode(nodeId, all);
     if (current.length > 0) this.#parts.keepProgress?.(current);
   }
 
-  /** Keeps what the handlers of running tasks have written down, under the same condition. */
+  /** Stores handlers' log lines, with the same checks as `progress`. */
   lines(nodeId: string, all: readonly TaskLog[]): void {
     const current = this.#ofNode(nodeId, all);
     if (current.length > 0) this.#parts.keepLines?.(current);
@@ -100,14 +103,14 @@ export class RunningAttempts {
     const { table, committedLog } = this.#parts;
     const appliedIndex = committedLog.appliedIndex();
     return all.filter(({ taskId, fence }) => {
-      // As with reports: the worker may be ahead of this table. Nobody else can have that fence.
+      // The worker may be ahead of this table, as with reports. No other worker can have that fence.
       if (fence > appliedIndex) return true;
       const running = table.get(taskId);
       return running?.nodeId === nodeId && running.fence === fence;
     });
   }
 
-  /** A committed entry was applied to the table: what was reported early may be known by now. */
+  /** Retries early reports after a committed entry is applied to the table. */
   committed(): void {
     if (this.#early.size === 0) return;
     const early = [...this.#early.values()];
@@ -116,10 +119,10 @@ export class RunningAttempts {
   }
 
   /**
-   * The node has said that it gave up its lease and all that was assigned to it up to `index`.
+   * Handles a worker that gave up its lease and all its assignments up to `index`.
    *
-   * @param reports how attempts ended of which it had not been able to tell
-   * @returns tasks that go to others
+   * @param reports results that it had not been able to deliver
+   * @returns the number of tasks to be reassigned
    */
   revoked(nodeId: string, index: number, reports: readonly TaskReport[]): number {
     const { table, workers, proposer } = this.#parts;
@@ -164,11 +167,11 @@ export class RunningAttempts {
     return this.#recordsLeases ? longLeaseMs : leaseMs;
   }
 
-  /** Takes their tasks from nodes whose lease has surely run out. */
+  /** Releases the tasks of workers whose lease has certainly expired. */
   releaseLost(nowMs: number, slackMs = 0): void {
     const { table, workers } = this.#parts;
     workers.review();
-    // First, so that what is released is not given to a silent node once more.
+    // Do this first, so that released tasks are not reassigned to a silent worker.
     workers.noteSilent(nowMs, slackMs);
     for (const nodeId of [...table.nodes()]) {
       if ((this.#leaseLeftMs(nodeId, nowMs) ?? 0) < 0) {

@@ -1,6 +1,6 @@
-// The queue as it will be once what this leader has proposed is committed: later entries are made on
-// top of it. A task that it proposed to assign is no longer pending, a slot that it proposed to free is
-// free. Should a proposal be lost, so is the leader: the next one begins with the log as it is.
+// Speculative queue state, including uncommitted proposals. Later entries build on it: a task whose assignment
+// is proposed is no longer pending, and a slot whose release is proposed is free. If a proposal is lost, the
+// leader closes, and the next one starts from the log.
 import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
 import type { AssignCommand, Finish, OperateCommand, Release } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
@@ -22,11 +22,11 @@ import type { WorkerDirectory } from "./worker-directory.js";
 export interface SpeculativeStateParts {
   readonly table: AssignmentTable;
   readonly workers: WorkerDirectory;
-  /** The same that `pending` asks. */
+  /** The same instance that `pending` uses. */
   readonly gates: QueueGates;
   readonly pending: PendingSet;
   readonly promotions: PromotionClock;
-  /** The calls that took effect. */
+  /** The operations that have taken effect. */
   readonly operations: Pick<OperationTable, "admits">;
   /** Default: a key is free as soon as its attempt ends. */
   readonly holds?: Pick<KeyHolds, "begin">;
@@ -34,20 +34,20 @@ export interface SpeculativeStateParts {
 
 export class SpeculativeState {
   readonly #parts: SpeculativeStateParts;
-  /** Running tasks whose end is proposed: their slots count as free. Bounded by the slots. */
+  /** Running tasks whose end is proposed. Their slots count as free. Bounded by the slot count. */
   readonly #ending = new Set<string>();
   /**
-   * Tasks proposed to be assigned, with the entry's index, until Redis reflects it; in its order. Bounded
-   * by what may be committed and not applied: an assignment takes its bytes of that.
+   * The entry index of each proposed assignment, in log order, until Redis applies it. Bounded by the limit on
+   * unapplied bytes.
    */
   readonly #claimed = new Map<string, number>();
-  /** Operations that are proposed, until Redis reflects them. Bounded by the leader: see Admission. */
+  /** Proposed operations that Redis has not applied yet. Bounded by Admission. */
   readonly #operating = new Map<string, { readonly untilMs: number; readonly index: number }>();
-  /** Tasks proposed to be cancelled, until Redis reflects it. Bounded by the operations. */
+  /** Proposed cancellations that Redis has not applied yet. Bounded by the operations. */
   readonly #cancelling = new Map<string, number>();
-  /** Tasks proposed to be edited, until Redis reports them as they are then. Bounded by the operations. */
+  /** Proposed edits, until Redis reports the edited tasks. Bounded by the operations. */
   readonly #editing = new Map<string, number>();
-  /** Entry of the promotion that Redis has not applied yet. */
+  /** Index of the promotion that Redis has not applied yet. */
   #promotionIndex: number | undefined;
 
   constructor(parts: SpeculativeStateParts) {
@@ -59,12 +59,12 @@ export class SpeculativeState {
     return this.#operating.size;
   }
 
-  /** Tasks that run, those among them whose end is proposed. */
+  /** The number of running tasks, including those whose end is proposed. */
   get running(): number {
     return this.#parts.table.size;
   }
 
-  /** Slots of a node that are taken. */
+  /** The number of occupied slots on a node. */
   runningOn(nodeId: string): number {
     let running = 0;
     for (const { assignment } of this.#parts.table.ofNode(nodeId)) {
@@ -73,13 +73,13 @@ export class SpeculativeState {
     return running;
   }
 
-  /** True for a task that waits at hand, is being given to a node, or runs. */
+  /** Whether the task is pending in memory, being assigned or running. */
   isInMemory(id: string): boolean {
     const { table, pending } = this.#parts;
     return pending.get(id) !== undefined || this.#claimed.has(id) || table.get(id) !== undefined;
   }
 
-  /** True for a task that is no longer pending, though Redis may not know it yet. */
+  /** Whether the task is no longer pending, even if Redis still shows it as pending. */
   isTaken(id: string): boolean {
     return (
       this.#claimed.has(id) ||
@@ -89,17 +89,17 @@ export class SpeculativeState {
     );
   }
 
-  /** Entry that gives the task to a node, until Redis reflects it. */
+  /** Index of the entry that assigns the task, until Redis applies it. */
   claimedAt(id: string): number | undefined {
     return this.#claimed.get(id);
   }
 
-  /** True where the entry at `index` cancels the task, behind all else that it does with it. */
+  /** Whether the last action of the entry at `index` on this task is to cancel it. */
   isCancelledBy(id: string, index: number): boolean {
     return this.#cancelling.get(id) === index;
   }
 
-  /** True where an entry past `index` assigns, cancels or edits the task. */
+  /** Whether the task is running, or an entry after `index` assigns, cancels or edits it. */
   isTakenSince(id: string, index: number): boolean {
     const claimedAt = this.#claimed.get(id) ?? 0;
     const cancelledAt = this.#cancelling.get(id) ?? 0;
@@ -109,14 +109,16 @@ export class SpeculativeState {
     );
   }
 
-  /** An attempt is to end: false where its fence is old or its end is foreseen already. */
+  /**
+   * Records a proposed finish. Returns false if the fence is stale or the attempt's end is already proposed.
+   */
   finishing({ taskId, fence, outcome }: Finish): boolean {
     if (!this.#end(taskId, fence)) return false;
     if (outcome?.$case === "retry") this.#parts.promotions.expect(outcome.value.runAtMs);
     return true;
   }
 
-  /** A task is to be taken from its node, under the same condition. */
+  /** Records a proposed release, with the same checks as `finishing`. */
   releasing({ taskId, fence }: Release): boolean {
     return this.#end(taskId, fence);
   }
@@ -139,7 +141,7 @@ export class SpeculativeState {
     return concurrencyKey !== undefined && this.#parts.gates.isOrdered(queue);
   }
 
-  /** What waited goes into the entry at `index`. */
+  /** Applies the commands of the entry being proposed at `index`. */
   entryMade(outgoing: Outgoing, index: number, atMs: number): void {
     const { pending, promotions } = this.#parts;
     outgoing.submits.forEach((task, position) => {
@@ -158,12 +160,12 @@ export class SpeculativeState {
     }
   }
 
-  /** The entry promotes what is due. */
+  /** Records that the entry at `index` promotes due tasks. */
   promotionMade(index: number): void {
     this.#promotionIndex = index;
   }
 
-  /** The entry gives tasks to nodes, and ends those whose deadline has passed. */
+  /** Records the entry's assignments, and the tasks that it ends as overdue. */
   assignmentsMade(
     assigns: readonly AssignCommand[],
     overdue: readonly string[],
@@ -178,7 +180,7 @@ export class SpeculativeState {
     }
   }
 
-  /** A committed entry was applied to the table. */
+  /** Called after a committed entry is applied to the table. */
   committed(changes: readonly QueueChange[]): void {
     for (const change of changes) {
       switch (change.kind) {
@@ -188,7 +190,7 @@ export class SpeculativeState {
           break;
         case "cancelled":
         case "overdue":
-          // Its assignment may have been on its way when the end was asked for: no slot was freed.
+          // The assignment may have been in flight when the end was proposed, so its slot was not freed then.
           if (change.running !== undefined && !this.#ending.has(change.taskId)) {
             this.#parts.holds?.begin(change.running);
             this.#freeSlot(change.running);
@@ -205,9 +207,9 @@ export class SpeculativeState {
   }
 
   /**
-   * Redis reflects the log up to here.
+   * Drops the speculative state that Redis has applied, up to `index`.
    *
-   * @returns whether a promotion was among what it applied: ask for the next due time
+   * @returns whether that included a promotion, in which case the caller should read the next due time
    */
   redisReached(index: number): boolean {
     for (const [id, at] of this.#claimed) {
@@ -229,14 +231,14 @@ export class SpeculativeState {
     const { table, pending, promotions } = this.#parts;
     const running = table.get(taskId);
     if (running?.fence !== fence) return;
-    // A cancellation on its way may end this attempt first: the release will change nothing.
+    // A cancellation in flight ends this attempt first, which makes the release a no-op.
     const cancelledAt = this.#cancelling.get(taskId) ?? 0;
     if (cancelledAt > fence && cancelledAt < index) return;
     if (runAtMs > atMs) promotions.expect(runAtMs);
     else pending.add(pendingFromRelease(running, reason), index);
   }
 
-  /** One that is known, or has expired, changes nothing: it must not be foreseen to. */
+  /** Duplicate and expired operations have no effect, so they must not change the speculative state. */
   #operationMade({ operation, command }: OperateCommand, index: number, atMs: number): void {
     if (operation === undefined || !this.#takesEffect(operation, index, atMs)) return;
     const { gates, pending } = this.#parts;
@@ -249,12 +251,12 @@ export class SpeculativeState {
         pending.remove(id);
       }
     } else if (kind?.$case === "retry") {
-      // Behind a cancellation of the same entry it may run again: Redis will tell.
+      // A retry can undo a cancellation in the same entry. Redis reports the result.
       for (const id of kind.value.taskIds) {
         if (this.#cancelling.get(id) === index) this.#cancelling.delete(id);
       }
     } else if (kind?.$case === "configureQueue") {
-      // Assignments come last in an entry: from this one on they are as the queue is set now.
+      // Assignments come last in an entry, so the new settings already apply to this one.
       const wasOrdered = gates.isOrdered(kind.value.name);
       gates.configure(kind.value, atMs);
       pending.controlsChanged(kind.value.name, wasOrdered);
@@ -267,7 +269,7 @@ export class SpeculativeState {
     const isKnown = proposed !== undefined && proposed.untilMs > atMs;
     const untilMs = Math.max(expiresAtMs, isKnown ? proposed.untilMs : 0);
     this.#operating.delete(id);
-    // One that has expired is known to nobody: it is then not known here either, being over by atMs.
+    // An expired operation is harmless to record, because its `untilMs` is not after `atMs`.
     this.#operating.set(id, { untilMs, index });
     return !isKnown && this.#parts.operations.admits(operation, atMs);
   }
@@ -280,11 +282,11 @@ export class SpeculativeState {
       this.#end(id, running.fence);
     }
     this.#cancelling.set(id, index);
-    // This very entry may submit or release it: the cancellation comes after that.
+    // This same entry may submit or release the task, and the cancellation applies after that.
     pending.remove(id);
   }
 
-  /** Its deadline may have been lifted meanwhile: then it is left alone. */
+  /** Skips a task whose deadline has been lifted in the meantime. */
   #overdueMade(id: string, index: number, atMs: number): void {
     const { table, pending } = this.#parts;
     const known = table.get(id)?.assignment ?? pending.get(id);
@@ -301,7 +303,7 @@ export class SpeculativeState {
     return true;
   }
 
-  /** Of its node, its queue and its key. */
+  /** Frees the task's slot on its node, in its queue and for its key. */
   #freeSlot({ nodeId, assignment }: RunningTask): void {
     this.#parts.workers.occupied(nodeId, -1);
     const { queue, concurrencyKey } = assignment;

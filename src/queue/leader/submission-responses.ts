@@ -1,4 +1,4 @@
-// What the client is told of a submission that is committed: its task, or the one that stands for it.
+// Builds the response to a committed submission: the new task, or the existing task that it duplicates.
 import { QueueError } from "../../contract/errors.js";
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
@@ -14,7 +14,7 @@ import type { Known, Proposed, ReadableRedis, SubmissionReader } from "./known-t
 const RETRY_AFTER_MS = 1_000;
 
 export interface SubmissionResponsesParts {
-  /** What it has applied is committed. */
+  /** Every entry up to its applied index is committed. */
   readonly committedLog: { appliedIndex(): number };
   readonly table: AssignmentTable;
   readonly definitions: DefinitionCache;
@@ -32,8 +32,9 @@ export class SubmissionResponses {
   }
 
   /**
-   * Of a task that this submission made; undefined where another one stands for it, or may do so.
-   * @param brief what was told of the tasks before, to a caller who asks for brief answers
+   * The result for a task that this submission created. Undefined if it resolved, or may have resolved, to
+   * another task.
+   * @param brief tracks earlier results if the caller requested brief responses
    */
   ofOwn(
     { definition, position }: { readonly definition: TaskDefinition; readonly position: number },
@@ -51,7 +52,10 @@ export class SubmissionResponses {
     return { outcome: { $case: "submitted", value: { task, created: true, index } } };
   }
 
-  /** Of a unique key that another task has. @throws QueueError where what became of it is not known */
+  /**
+   * The result for a submission whose unique key another task holds.
+   * @throws QueueError if the outcome is unknown
+   */
   async ofDecided(
     definition: TaskDefinition,
     { index, decided }: Proposed,
@@ -73,7 +77,7 @@ export class SubmissionResponses {
     const { id, definition, isStored, committed } = known;
     const itsOwn = await committed;
     const standsFor = taskDecided(id, itsOwn?.decided);
-    // What was committed long since was so by what is applied by now.
+    // A task that was committed earlier is covered by the current applied index.
     const index = itsOwn?.index ?? this.#parts.committedLog.appliedIndex();
     if (isResend && standsFor === asked.id && definition !== undefined) {
       const task = this.#fromLog(definition);
@@ -87,9 +91,9 @@ export class SubmissionResponses {
   }
 
   /**
-   * The answer where another submission made the task, or an earlier one of the same id.
+   * The result for a task created by another submission, or by an earlier one with the same ID.
    *
-   * @param index entry by which the task is committed
+   * @param index an index by which the task is committed
    */
   async #ofOther(
     asked: TaskDefinition,
@@ -98,7 +102,8 @@ export class SubmissionResponses {
   ): Promise<SubmitTaskResult> {
     const { definitions } = this.#parts;
     const stored = await this.#storedOrGone(known);
-    // Its record in Redis is older than its key there, and is removed long after its end.
+    // A task's record is written before its key and removed only after it finishes, so a missing record means
+    // that it is gone.
     if (stored === undefined && (known.isStored || definitions.hasEnded(known.id))) {
       throw new QueueError(
         "gone",
@@ -121,7 +126,7 @@ export class SubmissionResponses {
     return openedTask(taskFromLog(definition, table.get(definition.id), now()), seals);
   }
 
-  /** What has ended in the log may have to get to Redis yet: only behind that it is gone. */
+  /** Reads a task from Redis. A task that finished in the log counts as gone only once Redis has caught up. */
   async #storedOrGone({ id, isStored }: Pick<Known, "id" | "isStored">) {
     const { definitions, progress, committedLog } = this.#parts;
     const stored = await this.#stored(id);
@@ -141,22 +146,25 @@ export class SubmissionResponses {
   }
 }
 
-/** The task that a submission with this id is. @throws QueueError where that is not known */
+/**
+ * The ID of the task that a submission resolved to.
+ * @throws QueueError if that is unknown
+ */
 function taskDecided(id: string, decided: Proposed["decided"] | undefined): string {
   const task = decided?.get(id) ?? id;
   if (typeof task !== "string") throw task;
   return task;
 }
 
-// New tasks of one call that are alike: once one was told whole, a caller who knows what he has sent is told of the
-// others which one they are like.
+// Brief responses. The first of several similar tasks in a call is returned in full. The rest refer to it,
+// because the caller already knows what it sent.
 
-/** Calls whose tasks differ more than that get whole ones: to look for one that is alike must stay cheap. */
+/** Limits the cost of searching for a similar task. Further kinds are returned in full. */
 const MAX_KINDS = 16;
 
 interface Kind {
   readonly first: TaskDefinition;
-  /** Undefined where it waits. */
+  /** Undefined if the task is not running. */
   readonly running: RunningTask | undefined;
   readonly answer: SubmitTaskResult;
 }
@@ -167,8 +175,8 @@ export class LikeTasks {
   constructor(readonly withoutData = false) {}
 
   /**
-   * The answer for a new task; undefined for the first of its kind, which is to be told whole.
-   * @param position that its result will have
+   * Returns a reference to a similar task. Undefined for the first of its kind, which must be returned in full.
+   * @param position the position of this task's result
    */
   responseFor(
     task: TaskDefinition,
@@ -186,7 +194,9 @@ export class LikeTasks {
   }
 }
 
-/** Tasks that are given away as they are submitted run by the same entry, on as many nodes as there are. */
+/**
+ * Compares assignments. Tasks assigned as they are submitted share an entry, but may run on different nodes.
+ */
 function isSameRun(one: RunningTask | undefined, other: RunningTask | undefined): boolean {
   return (
     one?.fence === other?.fence &&

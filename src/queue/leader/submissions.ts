@@ -1,5 +1,5 @@
-// Takes submissions: refuses what is wrong, recognises what was sent before, and answers once the
-// rest is on disk on a majority.
+// Handles submissions. It rejects invalid ones, detects duplicates and responds once the rest are durable on a
+// majority.
 import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 import { ulid } from "ulid";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -45,11 +45,11 @@ export interface SubmissionParts extends KnownTasksParts, SubmissionResponsesPar
   readonly decisions: UniqueDecisions;
   readonly defaults: SubmissionDefaults;
   readonly types: Pick<KnownTypes, "settled" | "takes" | "whyNot">;
-  /** The version that the mesh speaks. Default: the latest. */
+  /** The active mesh version. Default: the latest. */
   readonly version?: () => number;
   /** Fences up to this index are from before a recovery. Default: there was none. */
   readonly recoveredIndex?: number | undefined;
-  /** One place that turns an error into what the client is told. */
+  /** Converts an error into the result that the client receives. */
   readonly refusal: (error: unknown) => SubmitTaskResult;
 }
 
@@ -76,7 +76,7 @@ interface Call {
   proposed: Promise<void> | undefined;
 }
 
-/** Stands in the place of each until it is there. */
+/** A placeholder until the item has a result. */
 const NO_RESULT: SubmitTaskResult = { outcome: undefined };
 
 const INTERRUPTIONS: ReadonlySet<string> = new Set([
@@ -159,7 +159,7 @@ export class Submissions {
         found = await this.#knownTasks.lookUp(definitions, resend, matchingFinished);
         await previous;
       } while (hasDependencies && expiry !== proposer.lastExpiry);
-      // From here to the proposal nothing waits, so that no other submission comes in between.
+      // Do not await between here and the proposal, so that no other submission can interleave.
       const taken = this.#rejectUnseen(items, found, call);
       const fresh = this.#reserveFresh(taken);
       markProposed();
@@ -196,14 +196,17 @@ export class Submissions {
     if (others.length > 0) await Promise.all(others);
   }
 
-  /** A copy that comes late: what it was told apart by may be forgotten. */
+  /** Rejects an expired request, because the state needed to deduplicate it may be gone. */
   #rejectExpired({ expiresAtMs }: SubmitTasksRequest): void {
     if (expiresAtMs !== undefined && expiresAtMs <= this.#parts.now()) {
       throw expired(expiresAtMs, this.#parts.now());
     }
   }
 
-  /** A task with every default resolved. @throws QueueError "invalid_field", "unknown_type" */
+  /**
+   * Validates a task and applies its defaults.
+   * @throws QueueError "invalid_field", "unknown_type"
+   */
   async define(asked: SubmitTaskRequest): Promise<TaskDefinition> {
     await this.#parts.types.settled([asked]);
     return this.#define(asked, this.#parts.now());
@@ -233,9 +236,9 @@ export class Submissions {
   }
 
   /**
-   * Finds out which items are known, and refuses those of which that cannot be seen.
+   * Marks duplicates, and rejects new items whose keys or dependencies cannot be verified.
    *
-   * @returns the others
+   * @returns the items that were not rejected
    */
   #rejectUnseen(items: readonly Item[], found: LookedUp, call: Call): Item[] {
     const known = this.#knownTasks;
@@ -251,12 +254,12 @@ export class Submissions {
     });
   }
 
-  /** Proposes the items that are new; the same id or key twice in one request counts once. */
+  /** Proposes the new items. An ID or key that repeats within a request counts once. */
   #reserveFresh(items: readonly Item[]): { readonly proposed: Promise<Proposed> } {
     const fresh: TaskDefinition[] = [];
     let settle: (outcome: Promise<Proposed>) => void = () => undefined;
     const committed = new Promise<Proposed>((resolve) => (settle = resolve));
-    // Whoever waits for it handles its failure; that nobody waits is no fault.
+    // Avoid an unhandled rejection if no duplicate waits for this promise.
     committed.catch(() => undefined);
     for (const item of items) {
       const { definition } = item;
@@ -303,7 +306,7 @@ export class Submissions {
     return holder;
   }
 
-  /** Of an item for which another task stands, or may stand. */
+  /** Responds to an item that resolved, or may have resolved, to another task. */
   async #respondToOther(
     { position, definition, known }: Item,
     proposed: Proposed,

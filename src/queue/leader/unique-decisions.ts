@@ -1,35 +1,35 @@
-// What becomes of submissions that depend on other tasks: whether one with a unique key is a task of
-// its own is known once Redis has applied it.
+// Waits for the outcome of submissions with a unique key. Whether one created a task is known only after Redis
+// has applied it.
 import { QueueError } from "../../contract/errors.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 
-/** How long Redis may take to apply what is committed. */
+/** How long to wait for Redis to apply a committed entry. */
 const DECIDE_MS = 2_000;
 const RETRY_AFTER_MS = 1_000;
 
 interface Open {
-  /** The task that stands for it. */
+  /** The existing task that the submission resolved to. */
   existingId: string | undefined;
   index: number;
   settle: (() => void) | undefined;
 }
 
-/** One submission, from before it is proposed on. */
+/** Tracks one submission, starting before it is proposed. */
 export interface Decision {
   /**
-   * Resolves once Redis has applied it, with the other task that stands for it where that was told.
-   * What Redis tells can be lost on its way.
+   * Resolves once Redis has applied the submission, with the existing task's ID if Redis reported a duplicate.
+   * That report can be lost.
    *
-   * @param index under which it was committed
-   * @throws QueueError "outcome_unknown" where Redis does not apply it in time
+   * @param index the index at which the submission committed
+   * @throws QueueError "outcome_unknown" if Redis does not apply it in time
    */
   at(index: number): Promise<string | undefined>;
-  /** It was not committed. */
+  /** Stops tracking the submission, for example because it was not committed. */
   drop(): void;
 }
 
 export class UniqueDecisions {
-  /** Bounded by the submissions under way. */
+  /** Bounded by the submissions in flight. */
   readonly #open = new Map<string, Open>();
   #reached = 0;
   #closed = false;
@@ -43,7 +43,7 @@ export class UniqueDecisions {
     return this.#open.has(id);
   }
 
-  /** Before it is proposed, so that nothing told of it is missed. */
+  /** Call before proposing, so that no outcome is missed. */
   expect(id: string): Decision {
     const open: Open = { existingId: undefined, index: Infinity, settle: undefined };
     this.#open.set(id, open);
@@ -53,7 +53,7 @@ export class UniqueDecisions {
     return { drop, at: (index) => this.#decided(open, index).finally(drop) };
   }
 
-  /** Redis tells what entries did. */
+  /** Records the duplicates that Redis reported. */
   told({ duplicates }: ApplyOutcome): void {
     for (const { id, existingId } of duplicates) {
       const open = this.#open.get(id);
@@ -61,13 +61,13 @@ export class UniqueDecisions {
     }
   }
 
-  /** Redis reflects the log up to here, and all of that was told. */
+  /** Call once Redis has applied the log up to `index` and all its outcomes are recorded. */
   redisReached(index: number): void {
     this.#reached = index;
     for (const open of this.#open.values()) if (open.index <= index) open.settle?.();
   }
 
-  /** The term is over, and Redis is followed no more: what is not decided stays unknown here. */
+  /** Ends all waits at the end of the term. Undecided submissions fail with "outcome_unknown". */
   close(): void {
     this.#closed = true;
     for (const open of this.#open.values()) open.settle?.();
@@ -89,7 +89,7 @@ export class UniqueDecisions {
   }
 }
 
-/** It is in the log, and what it became there cannot be seen. */
+/** The error for a committed submission whose outcome cannot be read. */
 export function undecided(): QueueError {
   return new QueueError(
     "outcome_unknown",

@@ -34,7 +34,7 @@ interface Batch {
 
 export class VariableWriter {
   readonly #parts: VariableWriterParts;
-  /** Tells this leader's writes from those of earlier ones, whose outcomes it may also receive. */
+  /** Distinguishes this leader's writes from those of earlier leaders, whose outcomes it may also receive. */
   readonly #idPrefix = randomBytes(6).toString("base64url");
   #count = 0;
   /** By the ID of each write in flight. */

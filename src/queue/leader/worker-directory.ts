@@ -1,5 +1,5 @@
-// The nodes that take work, as the leader knows them: what they can run, how many slots are free,
-// and when a silent one may be taken for lost. One directory per leader's term.
+// The leader's view of the workers: what they can run, their free slots, and when a silent one counts as lost.
+// Each leader term has its own directory.
 import { BUILTIN_TYPE_NAMES, isExternalWorker } from "../../contract/input/identifiers.js";
 import { DrainTable } from "../state/drain-table.js";
 import {
@@ -16,28 +16,28 @@ import type { TaskReport, WorkerHello } from "../../gen/mesh/v1/worker_service.j
 import type { NodeStanding } from "../why/node-reasons.js";
 import type { Loss } from "../task/attempt-ending.js";
 
-/** Clocks of two machines may run apart; the leader waits this much longer than the lease. */
+/** The leader waits this fraction longer than a lease, to allow for clock drift. */
 export const LEASE_MARGIN = 0.25;
 /** A worker with a long lease gets no new tasks after this long without a keepalive. */
 const OVERDUE_MS = 1_000;
 
-/** With attempts shorter than this, how soon a slot is filled again decides how many a node runs. */
+/** For attempts shorter than this, a node's throughput depends mainly on how fast its slots are refilled. */
 const SHORT_ATTEMPT_MS = 50;
-/** Share of its slots that a node keeps, however far it is ahead of the others. */
+/** The share of its slots that a node keeps, however far ahead of the others it is. */
 const AHEAD_SHARE = 0.5;
 /** Weight of the newest attempt in a node's mean duration. */
 const DURATION_WEIGHT = 0.05;
-/** What is left of the recent assignments after one `review`. */
+/** Decay factor applied to recent assignments on each `review`. */
 const DECAY = 0.95;
 
-/** Who gets an answer from a node that is probed: this leader, only other nodes, nobody. */
+/** Who gets a response when probing a node: this leader, only other nodes, or nobody. */
 export type Reachability = "direct" | "through-peers" | "none";
 
 export interface AttachedWorker extends Candidate {
   hello: WorkerHello;
   isFallbackFor?: Candidate["isFallbackFor"];
   connected: boolean;
-  /** It has been granted a lease since it attached: what is assigned before that it would hand back. */
+  /** Whether it has been granted a lease since it attached. It would return any task assigned before that. */
   leased: boolean;
   /** Its keepalives are late, so it gets no new tasks. */
   overdue: boolean;
@@ -72,11 +72,11 @@ export class WorkerDirectory {
   readonly #serviceTimes = new ServiceTimes();
 
   /**
-   * All times are of one monotonic clock: the wall clock may jump, and leases must not run out by it.
+   * All times are monotonic, so that a wall clock jump cannot expire a lease.
    *
    * @param termStartMs when the leader was elected
-   * @param handoverMs how long an earlier leader may have granted leases after that
-   * @param drains decisions of the log that nodes are to leave
+   * @param handoverMs how long after that an earlier leader may still have granted leases
+   * @param drains the committed drain decisions
    */
   constructor(
     leaseMs: number,
@@ -98,7 +98,7 @@ export class WorkerDirectory {
     return this.#workers.get(id);
   }
 
-  /** @param running tasks that the table knows on the node */
+  /** @param running the number of the node's tasks in the assignment table */
   attach(hello: WorkerHello, running: number, nowMs: number): AttachedWorker {
     const known = this.#workers.get(hello.nodeId);
     const draining = hello.draining && hello.paused !== true;
@@ -138,7 +138,7 @@ export class WorkerDirectory {
     return worker;
   }
 
-  /** A fallback leaves the nodes their example types. To take one over, a worker must name it. */
+  /** A fallback handler does not get the nodes' example types. To take one over, a worker must name it. */
   #fallbackOf({ fallback }: WorkerHello): Candidate["isFallbackFor"] {
     if (fallback === undefined) return undefined;
     const except = new Set(fallback.except);
@@ -174,23 +174,21 @@ export class WorkerDirectory {
     worker.reachability = "direct";
   }
 
-  /**
-   * What probing the node has shown. A node that only others reach gets no work from this leader.
-   */
+  /** Records a probe result. A node that only peers can reach gets no work from this leader. */
   noteReachability(id: string, reachability: Reachability): void {
     const worker = this.#workers.get(id);
     if (worker !== undefined) worker.reachability = reachability;
   }
 
-  /** It has given up its lease: nothing is given to it until it has a new one. */
+  /** The worker gave up its lease, so it gets no tasks until it has a new one. */
   revoked(id: string): void {
     const worker = this.#workers.get(id);
     if (worker !== undefined) worker.leased = false;
   }
 
   /**
-   * Passes over the nodes that are lost by now, until they ask for a lease again. An external worker that
-   * has left does not come back: each of its processes has an id of its own.
+   * Marks workers that are overdue or silent. They get no tasks until they renew their lease. A departed
+   * external worker is removed, because each of its processes has a new ID.
    */
   noteSilent(nowMs: number, slackMs = 0): void {
     for (const worker of this.#workers.values()) {
@@ -205,20 +203,20 @@ export class WorkerDirectory {
     }
   }
 
-  /** It is decided, and soon committed, that the node is to leave. */
+  /** Marks the node as draining. */
   drain(id: string): void {
     const worker = this.#workers.get(id);
     if (worker !== undefined) worker.draining = true;
   }
 
-  /** Whether it is given work at all, as soon as a slot is free. */
+  /** Whether the worker can be given tasks when it has a free slot. */
   takesWork(worker: AttachedWorker): boolean {
     const { connected, leased, overdue, reachability } = worker;
     const isHeard = connected && !overdue && reachability === "direct";
     return isHeard && leased && worker.hello.paused !== true && !this.isDraining(worker);
   }
 
-  /** In one word, for people. */
+  /** A one-word state for diagnostics. */
   stateOf(worker: AttachedWorker): NodeStanding["state"] {
     if (!worker.connected || worker.overdue) return "lost";
     if (this.isDraining(worker)) return "draining";
@@ -246,7 +244,7 @@ export class WorkerDirectory {
     return openings;
   }
 
-  /** How every node stands that has attached in this term, to explain why a task waits. */
+  /** The status of every node that attached in this term, used to explain why a task waits. */
   standings(policy: Pick<BalancerPolicy, "shareOf">): NodeStanding[] {
     const free = new Map(
       this.openings(policy).map(({ worker, freeSlots }) => [worker.id, freeSlots]),
@@ -259,7 +257,7 @@ export class WorkerDirectory {
     }));
   }
 
-  /** Takes no more work: it is being stopped, or is to leave. */
+  /** Whether the worker takes no more work because it is stopping or being drained. */
   isDraining({ id, draining, hello }: AttachedWorker): boolean {
     return draining || this.#drains.holds(id, hello.startedAtMs);
   }
@@ -272,7 +270,7 @@ export class WorkerDirectory {
     return isExternalWorker(id) && this.#drains.holds(id, undefined);
   }
 
-  /** Recent assignments for each unit of a share, over the mesh. */
+  /** Recent assignments per unit of share, across the mesh. */
   #recentPerShare(policy: Pick<BalancerPolicy, "shareOf">): number {
     let recent = 0;
     let shares = 0;
@@ -285,7 +283,7 @@ export class WorkerDirectory {
     return shares === 0 ? 0 : recent / shares;
   }
 
-  /** An attempt at a task of this type has ended on the node. */
+  /** Records a finished attempt in the node's timing statistics. */
   reported(id: string, type: string, { outcome, startedAtMs, finishedAtMs }: TaskReport): void {
     const worker = this.#workers.get(id);
     if (worker === undefined || outcome?.$case === "handedBack") return;
@@ -300,10 +298,7 @@ export class WorkerDirectory {
     );
   }
 
-  /**
-   * Called at a steady pace: what was assigned long ago counts less and less, and the nodes' service
-   * times are compared anew.
-   */
+  /** Decays recent assignments and compares service times. Call it at a fixed interval. */
   review(): void {
     for (const worker of this.#workers.values()) {
       worker.recentAssignments *= DECAY;
@@ -372,8 +367,8 @@ export class WorkerDirectory {
   }
 
   /**
-   * How a lost node was lost. The system ends the connections of a process that ends: one that stands
-   * says that the process lives. A node that has not attached in this term may have ended before.
+   * Classifies a lost worker. The OS closes the connections of a process that exits, so an open connection
+   * means that the process is alive. A worker that never attached in this term counts as gone.
    */
   lossOf(id: string): Loss {
     const worker = this.#workers.get(id);
@@ -382,9 +377,9 @@ export class WorkerDirectory {
 }
 
 /**
- * How many more tasks than its share the node got of late, 0 where attempts are long. The node nearest
- * to the leader gets its slots filled soonest, and with short attempts that alone would make it run far
- * more than the others: each task of its lead holds one of its slots back.
+ * How many tasks the node recently got beyond its share, or 0 if its attempts are long. With short attempts,
+ * the node nearest to the leader would run far more than the others, because its slots refill soonest. Each
+ * task of its lead therefore holds back one slot.
  */
 function leadOf(worker: AttachedWorker, share: number | undefined, recentPerShare: number): number {
   if (share === undefined || worker.meanAttemptMs >= SHORT_ATTEMPT_MS) return 0;

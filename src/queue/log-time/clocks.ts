@@ -1,9 +1,11 @@
-// The two clocks of a process, told apart, and given from outside so that tests can set them.
+// The wall clock and the monotonic clock, injected so that tests can control them.
 
 export interface Clocks {
-  /** Milliseconds since the epoch. It may be wrong, be set in any direction, and jump over a sleep. */
+  /**
+   * Milliseconds since the epoch. It can be wrong, be set in either direction, or jump after a system sleep.
+   */
   wallMs(): number;
-  /** Milliseconds since some moment. It never jumps; while the machine sleeps it may stand. */
+  /** Milliseconds since an arbitrary point. It never jumps, but may pause during a system sleep. */
   monotonicMs(): number;
 }
 
@@ -12,18 +14,16 @@ export const PROCESS_CLOCKS: Clocks = {
   monotonicMs: () => performance.now(),
 };
 
-// Timers for moments of log time, which may go a little faster than a timer, and jump over a sleep.
+// Log time can run slightly faster than a timer and can jump after a system sleep, so timer waits are capped.
 
-/**
- * A jump of log time is noticed at most so late. Far within what a timer of Node.js holds.
- */
+/** The longest delay in noticing a jump of log time. It is well below the limit of a Node.js timer. */
 const MAX_WAIT_MS = 10_000;
 
 /**
- * How long a timer is to wait for a moment: at most ten seconds, after which whoever waits looks at the
- * clock again.
+ * The timer delay for a point in log time. It is at most ten seconds, so the caller must check the clock again
+ * when the timer fires.
  * @param atMs milliseconds since the epoch
- * @param leastMs the shortest wait
+ * @param leastMs the minimum delay
  */
 export function waitUntilMs(atMs: number, nowMs: number, leastMs = 0): number {
   return Math.min(Math.max(leastMs, atMs - nowMs), MAX_WAIT_MS);

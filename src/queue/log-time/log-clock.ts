@@ -1,9 +1,8 @@
-// Log time: what a leader stamps its entries with, and what everything with a date is held against. It
-// goes on from the last stamp by the monotonic clock, and is drawn to real time a little faster or
-// slower than that: it never goes back, never stands, and goes a longer way at once only where RealTime
-// has followed a jump.
+// Log time is the clock that timestamps entries and against which all dates are compared. It advances from the
+// last timestamp at the monotonic clock's rate, and slews toward real time. It never goes back or stops, and it
+// steps forward only when RealTime accepts a jump.
 //
-// A node that follows counts on from the newest stamp that it has applied, so that it can lead at once.
+// A follower counts on from the latest timestamp that it has applied, so it can take over immediately.
 import type { Clocks } from "./clocks.js";
 import {
   type ClockSample,
@@ -14,47 +13,47 @@ import {
   type RejectedJump,
 } from "./real-time.js";
 
-/** Log time that passes in a millisecond, at least and at most, while it is drawn to real time. */
+/** The minimum and maximum rates of log time while it slews toward real time. */
 export const SLOWEST = 0.8;
 export const FASTEST = 1.25;
-/** How often the clocks are looked at; in between log time goes by the monotonic one. */
+/** Interval between wall clock checks. In between, log time follows the monotonic clock. */
 const LOOK_MS = 50;
 
 export interface LogClockParts {
   readonly nodeId: string;
   readonly clocks: Clocks;
-  /** Those whose clocks count, this node's among them. */
+  /** The nodes whose clocks count, including this one. */
   readonly voters: () => readonly string[];
-  /** Told of each event once. */
+  /** Called once for each event. */
   readonly tell: (event: ClockEvent) => void;
 }
 
 export type ClockEvent =
-  /** What the clocks say has jumped, and is not believed as yet. */
+  /** The clocks jumped, and the jump is not accepted yet. */
   | ({ readonly kind: "refused" } & RejectedJump)
-  /** Real time is this far from the course of the log, as after a mesh was off: ahead of it, or behind. */
+  /** Real time differs from log time by `byMs`, for example after the mesh was shut down. */
   | { readonly kind: "confirmed"; readonly byMs: number }
-  /** A jump is believed in from now on. */
+  /** A jump was accepted. */
   | { readonly kind: "followed"; readonly byMs: number }
-  /** The clock of a node is far from that real time. */
+  /** A node's clock is far from the accepted real time. */
   | { readonly kind: "astray"; readonly nodeId: string; readonly aheadMs: number }
   | { readonly kind: "right-again"; readonly nodeId: string };
 
-/** How log time and the clocks stand to one another, where this node leads. */
+/** How log time compares with the nodes' clocks, as seen by the leader. */
 export interface LogTimeState {
   readonly nowMs: number;
-  /** How far log time is ahead of the real time that is believed in; negative: behind. */
+  /** How far log time is ahead of the accepted real time. Negative if it is behind. */
   readonly aheadMs: number;
-  /** Jumps that were not followed at once, since the process began. */
+  /** Jumps that were not accepted immediately, since the process started. */
   readonly refusedJumps: number;
   readonly rejectedJump: RejectedJump | undefined;
-  /** By how much clocks are ahead that are far from real time, by node. */
+  /** How far ahead each outlier clock is, by node. */
   readonly astray: ReadonlyMap<string, number>;
 }
 
 interface Term {
   logMs: number;
-  /** Of the monotonic clock, when log time was that. */
+  /** The monotonic time that corresponds to `logMs`. */
   atMs: number;
   lookedAtMs: number;
 }
@@ -63,11 +62,11 @@ export class LogClock {
   readonly #parts: LogClockParts;
   readonly #peers = new PeerClocks();
   #stampMs = 0;
-  /** Of the monotonic clock, when the newest stamp was applied. */
+  /** The monotonic time at which the latest timestamp was applied. */
   #stampedAtMs: number;
   /** Undefined while this node does not lead. */
   #term: Term | undefined;
-  /** From the first term of this process on. */
+  /** Created when this process first becomes the leader. */
   #realTime: RealTime | undefined;
   #refusedJumps = 0;
   /** Bounded by the voters. */
@@ -78,7 +77,7 @@ export class LogClock {
     this.#stampedAtMs = parts.clocks.monotonicMs();
   }
 
-  /** Log time, in whole milliseconds since the epoch; it never goes back while this node leads. */
+  /** Log time in whole milliseconds since the epoch. It never decreases while this node leads. */
   now(): number {
     const atMs = this.#parts.clocks.monotonicMs();
     const term = this.#term;
@@ -88,39 +87,39 @@ export class LogClock {
     return Math.floor(term.logMs);
   }
 
-  /** An entry with this stamp was applied, or a snapshot that reaches up to it. */
+  /** Records the timestamp of an applied entry or snapshot. */
   applied(stampMs: number): void {
     if (stampMs <= this.#stampMs) return;
     this.#stampMs = stampMs;
     this.#stampedAtMs = this.#parts.clocks.monotonicMs();
   }
 
-  /** This node leads, and has applied all that was stamped before. */
+  /** Call when this node becomes the leader and has applied all earlier entries. */
   begin(): void {
     const atMs = this.#parts.clocks.monotonicMs();
     const logMs = this.#courseMs(atMs);
-    // A mesh that has stamped nothing yet has no course.
+    // A mesh without any timestamps starts from the wall clock.
     const beginsMs = this.#stampMs === 0 ? this.#parts.clocks.wallMs() : logMs;
     this.#realTime ??= new RealTime(beginsMs - atMs);
     const term = { logMs, atMs, lookedAtMs: atMs };
     this.#term = term;
     this.#look(term, atMs);
-    // Nothing is stamped yet: what is undisputed need not be drawn nearer.
+    // This term has no timestamps yet, so step to an undisputed real time instead of slewing.
     if (this.#realTime.rejectedJump === undefined) this.#catchUp(term);
   }
 
-  /** This node leads no more. */
+  /** Call when this node stops leading. */
   end(): void {
     this.#term = undefined;
     this.#astray = new Map();
   }
 
-  /** Another node has told what its clock shows. */
+  /** Records a clock sample from a peer. */
   heard(peer: string, sample: ClockSample): void {
     this.#peers.note(peer, sample, this.#parts.clocks.monotonicMs());
   }
 
-  /** Undefined where this node does not lead. */
+  /** Undefined if this node is not the leader. */
   state(): LogTimeState | undefined {
     const nowMs = this.now();
     const term = this.#term;
@@ -135,8 +134,8 @@ export class LogClock {
   }
 
   /**
-   * How far the clock of a node is ahead of the real time that is believed in, milliseconds; undefined
-   * where it was not heard of late, or this node does not lead.
+   * How many milliseconds a node's clock is ahead of the accepted real time. Undefined if there is no recent
+   * sample or this node is not the leader.
    */
   clockAheadMs(nodeId: string): number | undefined {
     if (this.#term === undefined) return undefined;
@@ -144,12 +143,12 @@ export class LogClock {
     return offsetMs === undefined ? undefined : Math.round(offsetMs - this.#realOffsetMs());
   }
 
-  /** Log time as a node has it that does not lead: where nothing is stamped yet, its own clock must do. */
+  /** Log time on a follower. Falls back to the wall clock if nothing has been timestamped yet. */
   #followedMs(atMs: number): number {
     return this.#stampMs === 0 ? this.#parts.clocks.wallMs() : this.#courseMs(atMs);
   }
 
-  /** Log time as it goes on from the newest stamp without any clock's word. */
+  /** Extrapolates from the latest timestamp, using only the monotonic clock. */
   #courseMs(atMs: number): number {
     return this.#stampMs + Math.max(0, atMs - this.#stampedAtMs);
   }
@@ -187,11 +186,11 @@ export class LogClock {
       this.#catchUp(term);
       if (Math.abs(change.byMs) > MAX_STEP_MS) tell(change);
     }
-    // What is told of a clock that is alone is its jump.
+    // A single node has nothing to compare with, so only its jumps are reported.
     if (!isAlone) this.#compare(known);
   }
 
-  /** Tells which clocks have gone astray, and which are right again. */
+  /** Reports clocks that have become outliers or have recovered. */
   #compare(known: ReadonlyMap<string, number>): void {
     const astray = new Map<string, number>();
     for (const [nodeId, offsetMs] of known) {
@@ -209,13 +208,13 @@ export class LogClock {
     this.#astray = astray;
   }
 
-  /** At once, where log time is behind. */
+  /** Steps log time forward if it is behind real time. */
   #catchUp(term: Term): void {
     term.logMs = Math.max(term.logMs, term.atMs + this.#realOffsetMs());
   }
 }
 
-/** Log time goes on up to this moment of the monotonic clock, drawn to real time. */
+/** Advances log time to the monotonic time `atMs`, slewing toward real time. */
 function advance(term: Term, atMs: number, realOffsetMs: number): void {
   const passedMs = Math.max(0, atMs - term.atMs);
   const missingMs = atMs + realOffsetMs - term.logMs;
@@ -223,7 +222,7 @@ function advance(term: Term, atMs: number, realOffsetMs: number): void {
   term.atMs = Math.max(term.atMs, atMs);
 }
 
-// What is wrong with the clocks of a mesh, in words for people who are to mend it.
+// Descriptions of clock problems for operators.
 
 const UNITS: readonly (readonly [name: string, ms: number])[] = [
   ["days", 86_400_000],
@@ -231,7 +230,7 @@ const UNITS: readonly (readonly [name: string, ms: number])[] = [
   ["minutes", 60_000],
 ];
 
-/** Empty where all is well. */
+/** Empty if there are no problems. */
 export function logTimeReasons({ aheadMs, rejectedJump, astray }: LogTimeState): string[] {
   const reasons: string[] = [];
   if (rejectedJump !== undefined) {
@@ -257,7 +256,7 @@ export function logTimeReasons({ aheadMs, rejectedJump, astray }: LogTimeState):
 /** Such as "400 days", "3 minutes", "59 seconds". */
 export function duration(ms: number): string {
   const whole = Math.abs(ms);
-  // From two of a unit on: "90 seconds" tells more than "1 minute".
+  // Use a unit only from two upward, because "90 seconds" is more precise than "1 minute".
   const [name, unitMs] = UNITS.find(([, one]) => whole >= 2 * one) ?? ["seconds", 1_000];
   return `${Math.round(whole / unitMs)} ${name}`;
 }

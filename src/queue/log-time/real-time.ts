@@ -1,46 +1,49 @@
-// The real time that a leader believes in: the middle of what a majority's clocks say, once a jump of it
-// has held for a while. It is kept as an offset: how far it is ahead of the monotonic clock.
+// The leader's estimate of real time: the median of a majority's clocks. A jump is accepted only after it has
+// persisted for a while. The estimate is stored as an offset from the monotonic clock.
 
-/** A clock that is set, or wrong, by more than this is not simply followed. */
+/** A clock change or error larger than this is not accepted immediately. */
 export const MAX_STEP_MS = 60_000;
-/** How long a jump must hold that a majority's clocks show: all may sleep, or share a machine's clock. */
+/**
+ * How long a jump must persist if a majority shows it. All nodes may have slept, or may share one machine's
+ * clock.
+ */
 export const AGREED_HELD_MS = 10_000;
-/** How long one must hold where nobody else can be asked. */
+/** How long a jump must persist if no majority can confirm it. */
 export const ALONE_HELD_MS = 60_000;
 
-/** What the clocks of the voters say. */
+/** The voters' clock offsets. */
 export interface ClockView {
-  /** Of the own clock. */
+  /** The offset of this node's clock. */
   readonly ownMs: number;
-  /** Undefined while fewer than a majority of the clocks is known. */
+  /** Undefined until a majority of the clocks is known. */
   readonly majority: MiddleOffsets | undefined;
   /** There is no other voter. */
   readonly isAlone: boolean;
 }
 
-/** A jump that is not followed, as yet. */
+/** A jump that has not been accepted yet. */
 export interface RejectedJump {
   readonly byMs: number;
-  /** How long it must hold until it is. */
+  /** How long it must persist to be accepted. */
   readonly heldMs: number;
 }
 
 export type RealTimeChange =
   | { readonly kind: "none" }
-  /** A majority is heard for the first time. Log time goes there at once, if that is forward. */
+  /** The first reading from a majority. If it is ahead, log time steps to it. */
   | { readonly kind: "confirmed"; readonly byMs: number }
   | { readonly kind: "refused"; readonly jump: RejectedJump }
-  /** Log time goes there at once, if that is forward. */
+  /** A jump was accepted. If it is forward, log time steps to it. */
   | { readonly kind: "followed"; readonly byMs: number };
 
 export class RealTime {
   #offsetMs: number;
-  /** Whether a majority was heard, or there is nobody else to hear: until then there is no jump to refuse. */
+  /** Whether a majority has been heard from. The first such reading is accepted without delay. */
   #isConfirmed = false;
   #pending: { readonly offsetMs: number; readonly sinceMs: number } | undefined;
   #jump: RejectedJump | undefined;
 
-  /** @param courseMs offset by which log time goes on without any clock's word */
+  /** @param courseMs the initial offset, extrapolated from the log */
   constructor(courseMs: number) {
     this.#offsetMs = courseMs;
   }
@@ -53,10 +56,10 @@ export class RealTime {
     return this.#jump;
   }
 
-  /** @param nowMs of the monotonic clock */
+  /** @param nowMs monotonic time */
   look(nowMs: number, { ownMs, majority, isAlone }: ClockView): RealTimeChange {
     const { lowMs, highMs } = majority ?? { lowMs: ownMs, highMs: ownMs };
-    // Where two clocks in the middle differ, nothing moves that lies between them.
+    // If the two middle clocks differ, an estimate that lies between them stays unchanged.
     const offsetMs = Math.min(Math.max(this.#offsetMs, lowMs), highMs);
     const byMs = offsetMs - this.#offsetMs;
     if (!this.#isConfirmed && majority !== undefined) {
@@ -87,21 +90,20 @@ export class RealTime {
   }
 }
 
-// What the clocks of other nodes show, as far as it was heard of late. A clock is known by its offset: how
-// far it is ahead of this process's monotonic clock, so that what was heard a while ago still tells.
+// Peer clocks are stored as offsets from this process's monotonic clock, so that a sample stays useful as it
+// ages.
 
-/** What was heard longer ago says nothing any more. */
+/** Older samples are discarded. */
 const FRESH_MS = 15_000;
-/** A better measurement stands so long against worse ones that say the same. */
+/** For this long, a sample is kept in preference to less precise ones that agree with it. */
 const BEST_MS = 5_000;
-/** Half of it is how wrong a measurement can be: past this it is none. */
+/** A sample's error is up to half its round trip, so slower samples are discarded. */
 const MAX_ROUND_TRIP_MS = 20_000;
 
-/** What a peer's clock showed. */
+/** A reading of a peer's clock. */
 export interface ClockSample {
-  /** When the peer sent it, by its own clock: milliseconds since the epoch. */
+  /** The peer's wall clock when it sent the sample, in milliseconds since the epoch. */
   readonly wallMs: number;
-  /** How long the way there and back took. */
   readonly roundTripMs: number;
 }
 
@@ -112,10 +114,10 @@ interface Measured {
 }
 
 export class PeerClocks {
-  /** Bounded by the peers that are heard of within the time for which that counts. */
+  /** Bounded by the peers heard from within FRESH_MS. */
   readonly #measured = new Map<string, Measured>();
 
-  /** @param nowMs of the monotonic clock, when it arrived */
+  /** @param nowMs the monotonic time at which the sample arrived */
   note(peer: string, { wallMs, roundTripMs }: ClockSample, nowMs: number): void {
     this.#forgetOld(nowMs);
     if (!(roundTripMs >= 0 && roundTripMs <= MAX_ROUND_TRIP_MS) || !Number.isFinite(wallMs)) return;
@@ -128,7 +130,7 @@ export class PeerClocks {
     this.#measured.set(peer, { offsetMs, roundTripMs, atMs: nowMs });
   }
 
-  /** Undefined where it was not heard of late. */
+  /** Undefined if there is no recent sample. */
   offsetMs(peer: string, nowMs: number): number | undefined {
     this.#forgetOld(nowMs);
     return this.#measured.get(peer)?.offsetMs;
@@ -141,13 +143,13 @@ export class PeerClocks {
   }
 }
 
-/** The two middle ones of the offsets that are known; the same one where their number is odd. */
+/** The two middle offsets. They are equal if the count is odd. */
 export interface MiddleOffsets {
   readonly lowMs: number;
   readonly highMs: number;
 }
 
-/** The middle of what a majority's clocks say; undefined where fewer than that are known. */
+/** The median of the known clocks. Undefined unless they are a majority of the voters. */
 export function middleOfMajority(
   known: readonly number[],
   voters: number,

@@ -1,8 +1,7 @@
-// Pending tasks of one kind in the order of their sequence: cheap at both ends, and a task that
-// comes back finds its old place.
+// Pending tasks in sequence order. Both ends are cheap, and a returned task regains its original position.
 import type { PendingTask } from "../task/pending-task.js";
 
-/** Taken slots at the front are cut off once they are this many and half of the array. */
+/** Consumed slots are removed once there are this many and they make up half of the array. */
 const COMPACT_AT = 32;
 
 export class Fifo {
@@ -21,7 +20,7 @@ export class Fifo {
     return this.size === 0 ? undefined : this.#items[this.#items.length - 1];
   }
 
-  /** No effect where a task of this sequence is in it already. */
+  /** Returns false if a task with this sequence is already present. */
   insert(task: PendingTask): boolean {
     const last = this.last();
     if (last === undefined || last.sequence < task.sequence) {
@@ -34,7 +33,7 @@ export class Fifo {
     return true;
   }
 
-  /** Takes the oldest out. */
+  /** Removes the oldest task. */
   shift(): PendingTask | undefined {
     const task = this.#items[this.#head];
     if (task === undefined) return undefined;
@@ -47,12 +46,12 @@ export class Fifo {
     return task;
   }
 
-  /** Takes the youngest out. */
+  /** Removes the newest task. */
   pop(): PendingTask | undefined {
     return this.size === 0 ? undefined : this.#items.pop();
   }
 
-  /** Takes the task of this sequence out. @returns whether it was in */
+  /** Removes the task with this sequence, and returns whether it was present. */
   remove(sequence: number): boolean {
     const at = this.first()?.sequence === sequence ? this.#head : this.#lowerBound(sequence);
     if (this.#items[at]?.sequence !== sequence) return false;

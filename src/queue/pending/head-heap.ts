@@ -31,7 +31,7 @@ export class HeadHeap<T> {
     return this.#items[0];
   }
 
-  /** The first element was changed so that it may have to stand behind others. */
+  /** Restores the heap order after the first element's rank has dropped. */
   firstFellBack(): void {
     this.#sink(0);
   }

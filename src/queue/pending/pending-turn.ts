@@ -8,7 +8,7 @@ import type { Flow } from "./flow.js";
 import { HeadHeap } from "./head-heap.js";
 import type { Line } from "./line.js";
 
-/** Overdue tasks that one turn takes out, for one entry; past it the turn ends. */
+/** Maximum overdue tasks that one turn removes. They go into one entry, and the turn ends at this limit. */
 const MAX_OVERDUE = 1_000;
 /** Of this many starts that an aged task of a lower priority could take, its priority gets one. */
 const AGED_START_INTERVAL = 10;
@@ -122,14 +122,14 @@ export class PendingTurn {
     return this.#opensAtMs;
   }
 
-  /** Tasks that would have been next and whose deadline has passed: the turn has taken them out. */
+  /** Tasks that were next in line but past their deadline. The turn has removed them. */
   get overdue(): readonly string[] {
     return this.#overdue;
   }
 
   /**
-   * Takes the task that should run next. What is not `runnable` now must not be so later in the turn:
-   * slots are only taken in it.
+   * Takes the task that should run next. A turn only consumes slots, so a line that is not `runnable` must stay
+   * that way for the rest of the turn.
    *
    * @param accept may reject the next task, which stays pending. Its line must then stop being `runnable`.
    */

@@ -1,5 +1,5 @@
-// Walks every task and every set of Redis and tells where they say different things. Each step looks at
-// some hundred tasks in one atomic script, so that a queue at work shows no contradiction that is none.
+// Checks every task and set in Redis for inconsistencies. Each step examines a few hundred tasks in one atomic
+// script, so a busy queue causes no false findings.
 import { randomUUID } from "node:crypto";
 import type { Redis } from "ioredis";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -9,7 +9,7 @@ import type { RedisKeys } from "./keys.js";
 import { storedStatus } from "./records/stored-enums.js";
 import { RedisScript } from "./script.js";
 
-/** Tasks of one step: about a millisecond of Redis's time. */
+/** Takes about a millisecond of Redis time per step. */
 const STEP_TASKS = 200;
 
 const auditScript = new RedisScript("audit.lua");
@@ -24,29 +24,29 @@ export interface StoredRun {
   readonly taskId: string;
   readonly nodeId: string;
   readonly fence: number;
-  /** Entry that changed it last. */
+  /** Index of the last entry that changed the task. */
   readonly changedIndex: number;
 }
 
 export interface RedisAuditOptions {
   readonly redis: Redis;
   readonly keys: RedisKeys;
-  /** Tasks that are counted in one step; smaller in tests. */
+  /** Tasks counted per step. Smaller in tests. */
   readonly countedPerStep?: number;
-  /** Index of an entry that all that is looked at must reflect; default 0. */
+  /** The minimum applied index that every read must reflect. Default 0. */
   readonly shows?: number;
-  /** Told as they are found. */
+  /** Called for each finding as it is found. */
   readonly onFinding: (finding: AuditFinding) => void;
 }
 
-/** Throws RedisUnavailable where Redis does not serve, RedisBehind where it has lost writes by now. */
+/** Methods throw RedisUnavailable if Redis is unavailable, and RedisBehind if it has lost writes. */
 export class RedisAudit {
   readonly #options: RedisAuditOptions;
   constructor(options: RedisAuditOptions) {
     this.#options = options;
   }
 
-  /** Looks at all there is; resolves with the number of tasks and those that run. */
+  /** Checks everything. Resolves with the task count and the running tasks. */
   async walk(
     signal: AbortSignal,
   ): Promise<{ readonly tasks: number; readonly running: readonly StoredRun[] }> {
@@ -62,7 +62,7 @@ export class RedisAudit {
     return { tasks, running };
   }
 
-  /** Looks at some tasks; resolves with those of them that run. */
+  /** Checks the given tasks. Resolves with those that are running. */
   async look(set: string, ids: readonly string[]): Promise<StoredRun[]> {
     const { redis, keys, onFinding, shows = 0 } = this.#options;
     const running: StoredRun[] = [];
@@ -81,8 +81,8 @@ export class RedisAudit {
   }
 
   /**
-   * Holds the counts that are kept of each queue against its tasks.
-   * @throws CountingLost where Redis lost writes meanwhile, again and again
+   * Compares each queue's stored counts with its actual tasks.
+   * @throws CountingLost if Redis repeatedly loses writes during the count
    */
   async counts(signal: AbortSignal): Promise<void> {
     for (const { queue, status, kept, actual } of await auditCounts(this.#options, signal)) {
@@ -92,7 +92,7 @@ export class RedisAudit {
     }
   }
 
-  /** By the names of their keys: a task that no set lists is found all the same. */
+  /** Scans key names, so that it also finds tasks that are in no set. */
   async *#taskIds(signal: AbortSignal): AsyncIterable<readonly string[]> {
     const { redis, keys } = this.#options;
     const start = keys.task("");
@@ -147,15 +147,15 @@ function groups(values: readonly Buffer[], size: number): string[][] {
   return found;
 }
 
-// Counts the tasks of each queue by status and holds that against the counts that Redis keeps of them.
-// Exact although the mesh goes on: the scripts counting-*.lua see to that; this is their caller.
+// The count audit recounts each queue's tasks by status. The counting-*.lua scripts keep it exact while the
+// mesh is running.
 
-/** A count that nobody has gone on with for this long is over: its owner is gone. */
+/** A count that makes no progress for this long is considered abandoned. */
 const LEASE_MS = 30_000;
-/** Of one step: Redis serves nobody else meanwhile, about a millisecond. */
+/** A step blocks Redis for about a millisecond. */
 const COUNT_STEP_TASKS = 500;
 const STEP_QUEUES = 100;
-/** Counts that are begun before the last one's loss is told. */
+/** Maximum tries before CountingLost is thrown. */
 const MAX_TRIES = 3;
 
 const beginScript = new RedisScript("counting-begin.lua");
@@ -174,19 +174,19 @@ export interface CountAuditOptions {
   readonly countedPerStep?: number;
 }
 
-/** A count that does not say how many tasks there are. */
+/** A stored count that differs from the actual number of tasks. */
 export interface WrongCount {
   readonly queue: string;
   readonly status: TaskStatus;
-  /** What Redis keeps. */
+  /** The count stored in Redis. */
   readonly kept: number;
-  /** How many tasks there are. */
+  /** The actual number of tasks. */
   readonly actual: number;
 }
 
 /**
- * Resolves with each count that is wrong.
- * @throws RedisUnavailable; CountingLost where Redis lost writes, or others counted, again and again
+ * Resolves with the counts that are wrong.
+ * @throws RedisUnavailable, or CountingLost if lost writes or another count interrupt every try
  */
 export async function auditCounts(
   options: CountAuditOptions,

@@ -8,15 +8,15 @@ import type { RedisKeys } from "./keys.js";
 import { RedisScript } from "./script.js";
 import { MAX_TASKS_PER_ENTRY } from "../state/committed-entry.js";
 
-/** A dump that nobody has read of for this long is over: its owner is gone. */
+/** A dump that is not read for this long is considered abandoned. */
 const LEASE_MS = 30_000;
-/** Of one piece: Redis serves nobody else while it reads it, which takes about 1 ms. */
+/** Reading one piece blocks Redis for about 1 ms. */
 const MAX_ITEMS_PER_PIECE = 512;
 const MAX_BYTES_PER_PIECE = 1024 * 1024;
-/** Pause after a piece, as a multiple of the time that it took: Redis serves the mesh first. */
+/** The pause after each piece, as a multiple of its read time, so that the mesh has priority. */
 const REST_FACTOR = 2;
 const MAX_REST_MS = 1_000;
-/** What Redis keeps for a dump of what changes meanwhile; past it the dump is lost. */
+/** Maximum size of the before-images that Redis keeps for a dump. Beyond it, the dump is lost. */
 const DEFAULT_MAX_IMAGE_BYTES = 64 * 1024 * 1024;
 
 const beginScript = new RedisScript("dump-begin.lua");
@@ -33,19 +33,19 @@ export interface StoredTask {
   readonly id: string;
   /** Packed, see run-state.ts. */
   readonly state: Buffer;
-  /** Text of its data where that is in a key of its own, else empty. */
+  /** The task's data if it is stored in a separate key, and otherwise empty. */
   readonly data: Buffer;
   /** Its steps and events, if any; see steps.lua. */
   readonly steps?: Buffer | undefined;
 }
 
-/** What an idempotency key stands for, as Redis stores it. */
+/** An idempotency key and its value, as Redis stores them. */
 export interface StoredKey {
   readonly key: string;
   readonly value: Buffer;
 }
 
-/** A key may come more than once, with the same value. */
+/** A key may appear more than once, with the same value. */
 export type DumpPiece =
   | { readonly kind: "tasks"; readonly tasks: readonly StoredTask[] }
   | { readonly kind: "keys"; readonly keys: readonly StoredKey[] };
@@ -69,7 +69,7 @@ export class RedisDump {
   private constructor(
     options: RedisDumpOptions,
     owner: string,
-    /** The log entry after which the dumped state stood. */
+    /** The dump holds the state after this log entry. */
     readonly index: number,
     readonly term: number,
   ) {
@@ -78,7 +78,7 @@ export class RedisDump {
   }
 
   /**
-   * Undefined while Redis gives none: another one is under way, or Redis is being restored.
+   * Starts a dump. Undefined if another dump or a restore is in progress.
    * @throws RedisUnavailable
    */
   static async begin(options: RedisDumpOptions): Promise<RedisDump | undefined> {
@@ -99,7 +99,7 @@ export class RedisDump {
   }
 
   /**
-   * Ends a dump whose owner is known to be gone: it would hold off others until its lease has run out.
+   * Ends a dump whose owner is known to be gone. Otherwise it would block other dumps until its lease expires.
    * @throws RedisUnavailable
    */
   static async endAbandoned({ redis, keys }: RedisDumpOptions): Promise<void> {
@@ -107,7 +107,7 @@ export class RedisDump {
   }
 
   /**
-   * What there is, to be read once; a dump that was read to its end is over.
+   * Yields the dump's content, once. Reading to the end finishes the dump.
    * @throws RedisUnavailable, DumpLost
    */
   async *pieces(): AsyncGenerator<DumpPiece, void, void> {
@@ -127,7 +127,10 @@ export class RedisDump {
     await this.end();
   }
 
-  /** Lets go what Redis keeps for it. @throws RedisUnavailable */
+  /**
+   * Frees the dump's state in Redis.
+   * @throws RedisUnavailable
+   */
   async end(): Promise<void> {
     await call(this.#options, endScript, [this.#owner]);
   }

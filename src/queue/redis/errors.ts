@@ -1,16 +1,16 @@
-// What can go wrong with Redis, as typed errors, and the one place that tells them apart.
+// Typed Redis errors, and the classification of raw errors into them.
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { STATE_LAYOUT } from "../state/snapshot-format.js";
 import type { ApplyOutcome } from "./apply/apply-outcome.js";
 
 /**
- * Redis did not answer in time, is not connected, or answered that it cannot serve at the moment
- * (loading, failing over, out of memory). Thrown by every call; waiting may cure it. What was sent
- * may have been done: read the applied index before sending again.
+ * A transient failure that any call can throw. Redis timed out, is disconnected or cannot serve right now
+ * (loading, failing over or out of memory). The call may still have taken effect, so read the applied index
+ * before resending.
  */
 export class RedisUnavailable extends Error {
   override readonly name = "RedisUnavailable";
-  /** Of `RedisApplier.apply` alone: what the script calls before the failed one told. */
+  /** Set only by `RedisApplier.apply`: the outcomes of the script calls before the failed one. */
   readonly outcomes: readonly ApplyOutcome[];
 
   constructor(cause: unknown, outcomes: readonly ApplyOutcome[] = []) {
@@ -20,8 +20,8 @@ export class RedisUnavailable extends Error {
 }
 
 /**
- * The server that answers a read lacks writes that another one has: this connection has yet to change
- * over after a failover, or the new primary has yet to be brought to where the old one was.
+ * The server being read lacks writes. After a failover, either this connection has not switched yet or the new
+ * primary has not caught up.
  */
 export class RedisBehind extends RedisUnavailable {
   constructor(
@@ -36,10 +36,10 @@ export class RedisBehind extends RedisUnavailable {
   }
 }
 
-/** Redis refused a call for good: a defect in a script, or keys that are not ours. */
+/** Redis rejected a call permanently, for example because of a script bug or another application's keys. */
 export class RedisRefused extends Error {
   override readonly name = "RedisRefused";
-  /** Code of its error reply. */
+  /** The code of the error reply. */
   readonly code: string;
 
   constructor(cause: unknown) {
@@ -48,13 +48,16 @@ export class RedisRefused extends Error {
   }
 }
 
-/** Redis does not serve a read, be it away or refusing it, as where its user lost a right: who reads does without. */
+/**
+ * Whether Redis was unavailable or rejected the read, for example after losing a permission. Callers continue
+ * without the result.
+ */
 export function isUnserved(error: unknown): error is RedisUnavailable | RedisRefused {
   return error instanceof RedisUnavailable || error instanceof RedisRefused;
 }
 
 /**
- * Another mesh, or a former one of that name, keeps its queue under these keys: nothing of it is touched.
+ * The keys hold the data of another mesh, or of an earlier mesh with the same name. The data is left untouched.
  */
 export class ForeignQueue extends RedisRefused {
   constructor(readonly foundMeshId: string) {
@@ -65,7 +68,7 @@ export class ForeignQueue extends RedisRefused {
   }
 }
 
-/** A later release has written the queue in a way that this one does not know: nothing of it is touched. */
+/** A later release wrote the data in a layout that this one does not support. The data is left untouched. */
 export class LaterLayout extends RedisRefused {
   constructor(readonly layout: number) {
     const what = `Redis holds the queue in layout ${layout}, but this release supports up to ${STATE_LAYOUT}`;
@@ -78,7 +81,7 @@ export class AppliedIndexMismatch extends Error {
   override readonly name = "AppliedIndexMismatch";
   /** Index of the last entry that Redis reflects; 0 for an empty Redis. */
   readonly applied: number;
-  /** What the script calls before the refused one told. */
+  /** The outcomes of the script calls before the rejected one. */
   readonly outcomes: readonly ApplyOutcome[];
 
   constructor(applied: number, expected: number, outcomes: readonly ApplyOutcome[] = []) {
@@ -89,27 +92,27 @@ export class AppliedIndexMismatch extends Error {
 }
 
 /**
- * A dump cannot be gone on with: Redis was emptied, has lost writes, or ended it because it grew too
- * large or was not read for too long. Begin another one at another time.
+ * A dump cannot continue. Redis was wiped, lost writes, or ended the dump because it grew too large or was idle
+ * for too long. Start a new one later.
  */
 export class DumpLost extends Error {
   override readonly name = "DumpLost";
 }
 
-/** A count of tasks cannot be gone on with: Redis was emptied, has lost writes, or another one began. */
+/** A task count cannot continue. Redis was wiped or lost writes, or another count started. */
 export class CountingLost extends Error {
   override readonly name = "CountingLost";
 }
 
 /**
- * A restore cannot be gone on with: Redis lost a part of it, or another leader has begun one. What is
- * there by now counts for nothing; look at Redis again.
+ * A restore cannot continue because Redis lost part of it or another leader started one. The partial data is
+ * invalid, so read the state of Redis again.
  */
 export class RestoreInterrupted extends Error {
   override readonly name = "RestoreInterrupted";
 }
 
-/** Thrown by a listing for a cursor that it did not make. */
+/** Thrown for a cursor that the listing did not create. */
 export class InvalidCursor extends Error {
   override readonly name = "InvalidCursor";
 
@@ -118,7 +121,7 @@ export class InvalidCursor extends Error {
   }
 }
 
-/** Codes of error replies that pass: the server starts, fails over, is full or is busy. */
+/** Codes of transient errors: the server is starting, failing over, full or busy. */
 const PASSING_CODES = new Set([
   "LOADING",
   "READONLY",
@@ -131,7 +134,7 @@ const PASSING_CODES = new Set([
   "NOREPLICAS",
 ]);
 
-/** Somebody has ended a script that took long; Redis lets that be only before its first write. */
+/** The reply to a killed script. Redis allows killing a script only before its first write. */
 const KILLED = /Script killed by user/;
 
 /** Replies of a Redis Cluster while the keys of a slot are split between two shards. */
@@ -140,11 +143,10 @@ const MIGRATING = "the mesh's hash slot is being migrated to another shard";
 
 const FULL = "it has reached its maxmemory and rejects writes: raise maxmemory (OOM)";
 
-/** Turns whatever a call to Redis threw into RedisUnavailable or RedisRefused, the cause kept. */
+/** Converts any error from a Redis call into RedisUnavailable or RedisRefused, keeping the cause. */
 export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   if (cause instanceof RedisUnavailable || cause instanceof RedisRefused) return cause;
-  // The client attaches the whole command to its errors: megabytes of tasks would end up in a log
-  // line.
+  // The client attaches the whole command to its errors, which could put megabytes of tasks in a log line.
   if (cause instanceof Error) Reflect.deleteProperty(cause, "command");
   if (!isErrorReply(cause)) return new RedisUnavailable(cause);
   const code = errorCode(cause);
@@ -153,13 +155,13 @@ export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   return new RedisUnavailable(code === "OOM" ? new Error(FULL, { cause }) : cause);
 }
 
-/** What an error reply of a script's own code is told as. */
+/** Maps a script's custom error code to an error. */
 export interface OwnReply {
   readonly code: string;
   readonly toError: (cause: Error) => Error;
 }
 
-/** Runs a call and turns what it throws into RedisUnavailable or RedisRefused, or what `own` makes of it. */
+/** Runs a call and converts its error into RedisUnavailable, RedisRefused or the error that `own` defines. */
 export async function callRedis<T>(call: () => Promise<T>, own?: OwnReply): Promise<T> {
   try {
     return await call();
@@ -169,7 +171,7 @@ export async function callRedis<T>(call: () => Promise<T>, own?: OwnReply): Prom
   }
 }
 
-/** What scripts answer that meet the queue of another mesh, or of a later release. */
+/** Recognizes the errors that scripts return for another mesh's data or a later release's layout. */
 export function asUnusable(error: unknown): ForeignQueue | LaterLayout | undefined {
   if (!isErrorReply(error)) return undefined;
   const found = error.message.slice(error.message.indexOf(" ") + 1);

@@ -1,4 +1,4 @@
-// Reads the stream of events in pages, and tells where it is no longer whole.
+// Reads the event stream in pages and detects gaps in it.
 import type { Redis } from "ioredis";
 import type { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { parseApplied } from "./apply/applied-value.js";
@@ -18,18 +18,15 @@ import { openedMessage, openedNotice } from "../../security/encryption/opened.js
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import { callRedis } from "./errors.js";
 
-/** Most records of one read. */
+/** Maximum records per read. */
 export const MAX_RECORDS_PER_READ = 64;
-/**
- * Fewest: a place within an entry is read together with the record before it, which shows that nothing
- * is missing.
- */
+/** A position inside an entry is read with the preceding record, which proves that nothing is missing. */
 export const MIN_RECORDS_PER_READ = 2;
 
-/** Thrown where events were asked for that the stream has let go of. */
+/** Thrown if the requested events are no longer in the stream. */
 export class EventsGone extends Error {
   override readonly name = "EventsGone";
-  /** Index of the oldest entry from which the stream is whole. */
+  /** Index of the oldest entry from which the stream is complete. */
   readonly oldestIndex: number;
 
   constructor(askedIndex: number, oldest: number) {
@@ -52,10 +49,10 @@ export class EventReader {
   }
 
   /**
-   * The records from `from` on, the oldest first, at most `maxRecords`; the first may begin before
-   * it. None where nothing was added since.
+   * Reads up to `maxRecords` records from `from` onward, oldest first. The first may start before `from`. Empty
+   * if there is nothing new.
    * @param maxRecords from MIN_RECORDS_PER_READ to MAX_RECORDS_PER_READ
-   * @throws EventsGone where something from `from` on is missing
+   * @throws EventsGone if events from `from` onward are missing
    * @throws RedisUnavailable
    */
   async read(
@@ -65,15 +62,15 @@ export class EventReader {
     try {
       return await this.#readOnce(from, maxRecords);
     } catch (error) {
-      // A Redis that was wiped between the two reads looks like that too: the second look tells.
+      // A wipe between the two reads causes the same error, so retry once to be sure.
       if (error instanceof EventsGone) return this.#readOnce(from, maxRecords);
       throw error;
     }
   }
 
   /**
-   * What the entry at `index` made of a task; undefined where it changed nothing of it, or its changes
-   * are no longer kept. Looks at the changes of that entry alone.
+   * The status that the entry at `index` gave a task. Undefined if that entry did not change the task or its
+   * events are no longer retained.
    * @throws RedisUnavailable
    */
   async statusAt(index: number, id: string): Promise<TaskStatus | undefined> {
@@ -92,8 +89,7 @@ export class EventReader {
   }
 
   /**
-   * Index of the oldest entry from which the stream is whole; of the next one to come while it is
-   * empty.
+   * Index of the oldest entry from which the stream is complete, or of the next entry if the stream is empty.
    * @throws RedisUnavailable
    */
   async oldestIndex(): Promise<number> {
@@ -105,7 +101,7 @@ export class EventReader {
   }
 
   async #readOnce(from: EventPosition, maxRecords: number): Promise<readonly EventRecord[]> {
-    // Read before the records: what it names must then be among them.
+    // Read this first, so that the records are guaranteed to include that entry.
     const lastIndex = await this.lastIndex();
     const rows = await callRedis(() =>
       this.#redis.xrangeBuffer(this.#keys.events, recordIdAt(from), "+", "COUNT", maxRecords),
@@ -122,8 +118,8 @@ export class EventReader {
 }
 
 /**
- * The records up to the first gap, as a Redis has one that lost its last writes and was restored from a
- * snapshot. Who reads on behind them learns that something is missing.
+ * Returns the records up to the first gap. A gap appears if Redis lost writes and was restored from a snapshot.
+ * The next read reports it.
  */
 function unbroken(records: readonly EventRecord[]): readonly EventRecord[] {
   const end = records.findIndex((record, at) => {
@@ -133,7 +129,7 @@ function unbroken(records: readonly EventRecord[]): readonly EventRecord[] {
   return end < 0 ? records : records.slice(0, end);
 }
 
-/** A row of XRANGE or XREAD. */
+/** Decodes a row of XRANGE or XREAD. */
 export function toRecord([id, fields]: [Buffer, Buffer[]], seals: Seals): EventRecord {
   const [, value, , attempts] = fields;
   if (value === undefined) throw new Error("a record of the stream of events has no value");

@@ -1,5 +1,5 @@
-// Follows the end of the stream of events on a connection of its own, for as long as somebody reads:
-// however many watch, Redis is asked once.
+// Tails the event stream on a dedicated connection while there are readers. All readers share one blocking
+// read.
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import type { RedisConnection } from "../../platform/redis/connection.js";
 import {
@@ -11,15 +11,15 @@ import {
 import { toRecord } from "./event-reader.js";
 import type { RedisKeys } from "./keys.js";
 
-/** Longest wait of one read; well within the bound of a command. */
+/** Maximum time that one read blocks. Well within the command timeout. */
 const MAX_BLOCK_MS = 1_000;
-/** Records of one read. */
+/** Maximum records per read. */
 const RECORDS_PER_READ = 256;
-/** Changes that are kept for readers; who is further behind reads from Redis. */
+/** Maximum buffered changes. A reader that is further behind reads from Redis. */
 const MAX_KEPT_CHANGES = 16_384;
 /** A notice counts as one more change for each so many characters. */
 const NOTICE_LENGTH_PER_CHANGE = 256;
-/** Wait before a Redis that failed while it was connected is read again. */
+/** Delay before retrying a failed read. */
 const RETRY_AFTER_MS = 200;
 /** How long the connection is kept when the last reader has left. */
 const LINGER_MS = 1_000;
@@ -29,7 +29,7 @@ export interface EventTailOptions {
   readonly connect: () => RedisConnection;
   readonly commandTimeoutMs: number;
   readonly keys: RedisKeys;
-  /** Default: what is sealed stays so. */
+  /** Default: encrypted values are not decrypted. */
   readonly seals?: Seals | undefined;
 }
 
@@ -39,7 +39,7 @@ export class EventTail {
   readonly #listeners = new Set<() => void>();
   #kept: EventRecord[] = [];
   #keptChanges = 0;
-  /** Everything from here on comes through the tail; undefined until Redis has answered. */
+  /** The tail delivers everything from this position onward. Undefined until Redis has responded. */
   #next: EventPosition | undefined;
   #readers = 0;
   #connection: RedisConnection | undefined;
@@ -49,7 +49,7 @@ export class EventTail {
     this.#options = options;
   }
 
-  /** Counts a reader in; the tail is followed until each has called what this returns. */
+  /** Registers a reader and returns a function that unregisters it. The tail runs while any are registered. */
   open(): () => void {
     this.#readers += 1;
     clearTimeout(this.#linger);
@@ -66,7 +66,7 @@ export class EventTail {
     };
   }
 
-  /** Records from `from` on; undefined where the tail does not reach back to it. */
+  /** The buffered records from `from` onward. Undefined if the buffer does not reach back that far. */
   from(from: EventPosition): readonly EventRecord[] | undefined {
     if (this.#next === undefined) return undefined;
     const [first] = this.#kept;
@@ -91,7 +91,7 @@ export class EventTail {
     });
   }
 
-  /** Ends the reading of the stream at once. */
+  /** Stops reading immediately. */
   close(): void {
     clearTimeout(this.#linger);
     this.#connection?.close();
@@ -110,13 +110,13 @@ export class EventTail {
         lastId ??= await this.#begin(connection);
         lastId = await this.#readOn(connection, lastId, blockMs);
       } catch {
-        // Away, or starting: what was added meanwhile is read from where this left off.
+        // Redis is unavailable or starting. The next read resumes at the last ID.
         await pause(connection, RETRY_AFTER_MS);
       }
     }
   }
 
-  /** Everything after the last record there is will come through the tail. */
+  /** Starts the tail after the stream's current last record. */
   async #begin(connection: RedisConnection): Promise<string> {
     const { keys, seals = NO_SEALS } = this.#options;
     const [row] = await connection.client.xrevrangeBuffer(keys.events, "+", "-", "COUNT", 1);
@@ -143,7 +143,7 @@ export class EventTail {
 
   #keep(record: EventRecord): void {
     if (this.#next !== undefined && !followsOn(record, this.#next)) {
-      // Redis let go of what lay between: who has not read it yet learns so from Redis.
+      // Redis trimmed the records in between. Readers that missed them find out when they read from Redis.
       this.#kept = [];
       this.#keptChanges = 0;
     }
@@ -168,7 +168,7 @@ function weightOf(record: EventRecord | undefined): number {
   return weight;
 }
 
-/** Position in `records` of the first that reaches past `from`. */
+/** Position in `records` of the first one that extends past `from`. */
 function firstAfter(records: readonly EventRecord[], from: EventPosition): number {
   let low = 0;
   let high = records.length;
@@ -181,7 +181,7 @@ function firstAfter(records: readonly EventRecord[], from: EventPosition): numbe
   return low;
 }
 
-/** Until the connection changes, or the time is up. */
+/** Waits for a reconnect or the timeout. */
 async function pause(connection: RedisConnection, timeoutMs: number): Promise<void> {
   await new Promise<void>((resolve) => {
     const stop = connection.onChange(({ connected }) => {

@@ -1,9 +1,6 @@
-// What Redis says of how far it reflects the log: scripts/lib/applied.lua writes the same value.
+// Parses the value that records how much of the log Redis has applied. scripts/lib/applied.lua writes it.
 
-/**
- * In place of an applied index: what Redis holds is of no entry, as a snapshot was not loaded to its
- * end, or a script died half done.
- */
+/** Replaces the applied index if Redis is partially updated, after an unfinished restore or a failed script. */
 export const NOT_WHOLE = -1;
 
 /** Index and term of the last entry that Redis reflects; both 0 for an empty Redis. */
@@ -13,27 +10,29 @@ export interface RedisPosition {
 }
 
 export interface AppliedValue extends RedisPosition {
-  /** Index of the last entry that changed a task; undefined behind a restored snapshot. */
+  /** Index of the last entry that changed a task. Undefined after a restore. */
   readonly lastEvent: number | undefined;
-  /** Identity of the mesh whose log it is; undefined where nobody said. */
+  /** The ID of the mesh that owns the data, if recorded. */
   readonly meshId: string | undefined;
-  /** STATE_LAYOUT of the release that wrote the tasks; undefined where that was not noted yet. */
+  /** The STATE_LAYOUT of the release that wrote the tasks, if recorded. */
   readonly layout: number | undefined;
 }
 
-/** The mesh whose queue is kept under some keys. */
+/** The mesh that owns a key prefix. */
 export interface QueueOwner {
   readonly meshId: string;
-  /** Meshes that it has taken the place of after a disaster: what they left is restored, not believed. */
+  /**
+   * Meshes that it replaced in disaster recovery. Their data is not trusted, and is overwritten by a restore.
+   */
   readonly supersedes: readonly string[];
 }
 
-/** As the scripts take it; see `position.open` in applied.lua. */
+/** Encodes the owner for the scripts. See `position.open` in applied.lua. */
 export function ownerArgument(owner: QueueOwner | undefined): string {
   return owner === undefined ? "-" : [owner.meshId, ...owner.supersedes].join(" ");
 }
 
-/** Whose queue a value is of, as seen by `owner`; nobody's is everybody's. */
+/** Classifies the stored data relative to `owner`. Data without a recorded owner counts as its own. */
 export function belonging(
   { meshId }: AppliedValue,
   owner: QueueOwner | undefined,
@@ -44,7 +43,7 @@ export function belonging(
 
 const FORM = /^(-?\d+) ?(\d*) ?([\d-]*) ?(\S*) ?(\d*)$/;
 
-/** @param value as it is stored; null for an empty Redis */
+/** @param value the stored value, or null for an empty Redis */
 export function parseApplied(value: string | null): AppliedValue {
   if (value === null) {
     return { index: 0, term: 0, lastEvent: undefined, meshId: undefined, layout: undefined };

@@ -1,12 +1,12 @@
-// Waits until Redis reflects the log up to an index, told by the apply script over pub/sub.
+// Waits until Redis has applied the log up to an index. The apply script publishes that index over pub/sub.
 import type { RedisConnection } from "../../../platform/redis/connection.js";
 import { readAppliedEntry } from "./applier.js";
 import { QueueError } from "../../../contract/errors.js";
 import type { RedisKeys } from "../keys.js";
 
-/** Most callers that wait at a time. */
+/** Maximum concurrent waiters. */
 const MAX_WAITERS = 10_000;
-/** Wait before a subscription that could not be completed is tried again. */
+/** Delay before retrying a failed subscription. */
 const RESUME_RETRY_MS = 200;
 const OVERLOADED_RETRY_MS = 1_000;
 
@@ -16,26 +16,26 @@ interface Waiter {
 }
 
 export interface AppliedIndexWatchOptions {
-  /** For reads; shared with others. */
+  /** A shared connection for reads. */
   readonly reader: RedisConnection;
-  /** For the subscription alone; its owner closes it. */
+  /** A dedicated connection for the subscription. The caller closes it. */
   readonly subscriber: RedisConnection;
   readonly keys: RedisKeys;
 }
 
 /**
- * Knows the applied index that Redis published last. What is published while the subscription is
- * down is lost, so the index is read again each time that it stands.
+ * Tracks the last applied index that Redis published. Messages are lost while the subscription is down, so the
+ * index is read again after each reconnect.
  */
 export class AppliedIndexWatch {
   readonly #options: AppliedIndexWatchOptions;
   readonly #waiters = new Set<Waiter>();
   readonly #stopWatching: () => void;
-  /** No waiter waits for less: most publications need not look through them. */
+  /** The lowest index that any waiter needs, so that most messages can skip the scan. */
   #lowestAwaited = Number.POSITIVE_INFINITY;
   #known = 0;
   #furthest = 0;
-  /** Publications so far. */
+  /** The number of messages received. */
   #heard = 0;
   #closed = false;
   #retryTimer: NodeJS.Timeout | undefined;
@@ -49,20 +49,19 @@ export class AppliedIndexWatch {
     if (options.subscriber.state.connected) void this.#resume();
   }
 
-  /** The applied index that Redis published last; goes back when Redis has lost writes. */
+  /** The last applied index that Redis published. It decreases if Redis loses writes. */
   get applied(): number {
     return this.#known;
   }
 
-  /** The highest applied index that Redis ever published: one that has lost writes will be there again. */
+  /** The highest applied index ever published. A Redis that lost writes will reach it again. */
   get furthest(): number {
     return this.#furthest;
   }
 
   /**
-   * True once Redis has applied `index`; false when that did not happen within `timeoutMs`, or before
-   * `signal` was aborted.
-   * @throws QueueError "overloaded" where too many wait already
+   * Resolves with true once Redis has applied `index`, or false on timeout or abort.
+   * @throws QueueError "overloaded" if there are too many waiters
    */
   async waitFor(index: number, timeoutMs: number, signal?: AbortSignal): Promise<boolean> {
     if (this.#known >= index) return true;
@@ -89,7 +88,7 @@ export class AppliedIndexWatch {
     });
   }
 
-  /** Ends the watch; who waits is told false. */
+  /** Stops watching, and resolves all waiters with false. */
   close(): void {
     this.#closed = true;
     clearTimeout(this.#retryTimer);
@@ -104,21 +103,21 @@ export class AppliedIndexWatch {
     this.#learn(Number(message));
   };
 
-  /** Subscribes first and reads then: in the other order an index published between is missed. */
+  /** Subscribes before reading. In the other order, an index published in between would be missed. */
   async #resume(): Promise<void> {
     const { keys, reader, subscriber } = this.#options;
     const heardBefore = this.#heard;
     try {
       await subscriber.client.subscribe(keys.appliedChannel);
       const { index } = await readAppliedEntry(reader.client, keys);
-      // What was published meanwhile is newer than the answer, or has newer behind it.
+      // A message received in the meantime is newer than this read, or is followed by one that is.
       if (this.#heard === heardBefore) this.#learn(index);
     } catch {
       if (!this.#closed) this.#resumeLater();
     }
   }
 
-  /** The subscription or the reader broke in between; what it missed is to be read all the same. */
+  /** Retries after the subscription or the read failed. */
   #resumeLater(): void {
     clearTimeout(this.#retryTimer);
     this.#retryTimer = setTimeout(() => {

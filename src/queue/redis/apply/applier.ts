@@ -32,16 +32,16 @@ import { runPipeline } from "../pipeline.js";
 import { RedisScript } from "../script.js";
 
 /**
- * Tasks in one script call, unless a single entry has more: Redis serves nobody else meanwhile, and
- * this many take it about 10 ms.
+ * Maximum tasks per script call, unless a single entry has more. A call blocks Redis, for about 10 ms at this
+ * size.
  */
 const MAX_TASKS_PER_CALL = 1_024;
-/** Entries in one script call. */
+/** Maximum entries per script call. */
 const MAX_ENTRIES_PER_CALL = 1_024;
-/** Text of tasks and results in one script call, unless a single entry has more. */
+/** Maximum length of task data and results per script call, unless a single entry has more. */
 const MAX_TEXT_PER_CALL = 4 * 1024 * 1024;
 
-/** Records of events that are kept unless the configuration says otherwise; see event-record.ts. */
+/** Default length of the event stream, in records. See event-record.ts. */
 export const DEFAULT_MAX_EVENT_RECORDS = 10_000;
 
 const applyScript = new RedisScript("apply.lua");
@@ -49,13 +49,13 @@ const applyScript = new RedisScript("apply.lua");
 export interface RedisApplierOptions {
   readonly redis: Redis;
   readonly keys: RedisKeys;
-  /** About how many records the stream of events keeps; default 10,000. */
+  /** Approximate maximum length of the event stream, in records. Default 10,000. */
   readonly maxEventRecords?: number;
   /** The mesh whose log is applied, once it is known; default none. */
   readonly owner?: () => QueueOwner | undefined;
 }
 
-/** The one writer of the queue's state. Calls of `apply` must not overlap. */
+/** The only writer of the queue's state. Calls of `apply` must not overlap. */
 export class RedisApplier {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
@@ -71,8 +71,8 @@ export class RedisApplier {
   }
 
   /**
-   * Index of the last entry that Redis reflects; 0 for an empty Redis, NOT_WHOLE while a snapshot is
-   * being loaded, and where that, or a script, was not ended: by this leader or by one before it.
+   * Index of the last entry that Redis has applied, or 0 if it is empty. NOT_WHOLE during a restore, or if any
+   * leader left a restore or a script unfinished.
    * @throws RedisUnavailable, RedisRefused
    */
   async appliedIndex(): Promise<number> {
@@ -84,15 +84,16 @@ export class RedisApplier {
       const value = parseApplied(applied as string | null);
       return belonging(value, this.#owner()) === "superseded" ? NOT_WHOLE : value.index;
     } catch (error) {
-      // Somebody else's key stands there.
+      // The key holds another application's data.
       if (error instanceof RedisRefused && error.code === "WRONGTYPE") return NOT_WHOLE;
       throw error;
     }
   }
 
   /**
-   * Tries every command that the scripts call, as a script that is kept from one would be left half done.
-   * @throws RedisRefused where one is denied, RedisUnavailable
+   * Checks that Redis permits every command that the scripts use. A denied command would leave a script half
+   * done.
+   * @throws RedisRefused if a command is denied, RedisUnavailable
    */
   async prove(): Promise<void> {
     const denied = await callRedis(() => deniedAccess(this.#redis, this.#keys.prefix));
@@ -105,13 +106,13 @@ export class RedisApplier {
   }
 
   /**
-   * Applies entries that follow the applied one without a gap, several script calls if they are
-   * many. Returns one outcome for each entry that has something to tell.
-   * @throws AppliedIndexMismatch when the entries do not follow what Redis has applied
-   * @throws ForeignQueue where another mesh's log was applied under these keys
-   * @throws LaterLayout where a later release has written what is there
-   * @throws RedisRefused; what was sent last may have been done by half, and `appliedIndex` tells
-   * @throws RedisUnavailable; what was sent last may have been applied all the same
+   * Applies entries that directly follow the applied index, in several script calls if necessary. Returns an
+   * outcome for each entry that has something to report.
+   * @throws AppliedIndexMismatch if the entries do not follow the applied index
+   * @throws ForeignQueue if the keys hold another mesh's data
+   * @throws LaterLayout if a later release wrote the data
+   * @throws RedisRefused if the last call was rejected. `appliedIndex` shows whether it was partly applied.
+   * @throws RedisUnavailable if the last call failed. It may have been applied anyway.
    */
   async apply(entries: readonly CommittedEntry[]): Promise<readonly ApplyOutcome[]> {
     if (this.#busy) throw new Error("apply is under way already");
@@ -155,7 +156,7 @@ export class RedisApplier {
   }
 }
 
-/** Why the queue under these keys is not to be used by the mesh; undefined where it may be. */
+/** Why the mesh cannot use the data under these keys, or undefined if it can. */
 export async function whyUnusable(
   redis: Redis,
   keys: RedisKeys,
@@ -218,7 +219,7 @@ function* splitIntoCalls(entries: readonly CommittedEntry[]): Iterable<readonly 
   if (call.length > 0) yield call;
 }
 
-/** Length of the texts of an entry that can be large. */
+/** Total length of the entry's potentially large text fields. */
 function textLength(entry: CommittedEntry): number {
   let length = 0;
   for (const { kind } of entry.batch?.commands ?? []) {

@@ -1,4 +1,4 @@
-// What applying an entry tells the leader beyond "done": the facts that only the state knows.
+// The results of applying an entry that only Redis can determine.
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { VariableOutcome } from "../../../gen/mesh/v1/variable.js";
 import type { QueueKey } from "../../task/backlog-query.js";
@@ -15,26 +15,26 @@ import { decodeRunState } from "../records/run-state.js";
 import { storedStatus } from "../records/stored-enums.js";
 import { pendingTask } from "../records/task-view.js";
 
-/** A submitted task that was not created; `existingId` stands for it. */
+/** A submission that created no task because it duplicates `existingId`. */
 export interface DuplicateTask {
   readonly id: string;
   readonly existingId: string;
 }
 
-/** `status` is the one that the task had before; UNSPECIFIED when there is no such task. */
+/** `status` is the task's previous status, or UNSPECIFIED if it does not exist. */
 export type CancelResult =
   | { readonly id: string; readonly result: "cancelled"; readonly status: TaskStatus }
   | { readonly id: string; readonly result: "not-found"; readonly status: TaskStatus }
   | { readonly id: string; readonly result: "ended"; readonly status: TaskStatus };
 
-/** `status` is the one that the task had before; UNSPECIFIED when there is no such task. */
+/** `status` is the task's previous status, or UNSPECIFIED if it does not exist. */
 export type RetryResult =
   | { readonly id: string; readonly result: "pending"; readonly task: StoredPendingTask }
   | { readonly id: string; readonly result: "not-found"; readonly status: TaskStatus }
   | { readonly id: string; readonly result: "waiting"; readonly status: TaskStatus }
   | { readonly id: string; readonly result: "not-retryable"; readonly status: TaskStatus };
 
-/** An assignment of a task that was not assignable: the proposer's picture was wrong. */
+/** An assignment of a task that was not assignable, which means that Redis and the leader disagree. */
 export interface Contradiction {
   readonly id: string;
   readonly reason: "not-found" | "not-due" | "running" | "ended";
@@ -44,7 +44,7 @@ export interface Contradiction {
 const STEP_VERDICTS = ["stored", "repeated", "too-late", "no-task", "over-limit"] as const;
 export type StepVerdict = (typeof STEP_VERDICTS)[number];
 
-/** One per entry that has something to tell, in log order. */
+/** One per entry that has something to report, in log order. */
 export interface ApplyOutcome {
   readonly index: number;
   readonly duplicates: readonly DuplicateTask[];
@@ -55,7 +55,7 @@ export interface ApplyOutcome {
   /** The earliest first. */
   readonly promoted: readonly StoredPendingTask[];
   readonly contradictions: readonly Contradiction[];
-  /** Tasks that have ended and that others wait for: a Settle should follow. */
+  /** Finished tasks that have waiting dependents. A Settle command should follow. */
   readonly settling: readonly string[];
   /** Concurrency keys that a task has stopped blocking. */
   readonly releasedKeys: readonly QueueKey[];
@@ -67,9 +67,9 @@ export interface ApplyOutcome {
   readonly wakeAtMs?: number | undefined;
 }
 
-// Reads what the apply script tells; scripts/lib/outcome.lua names the same fields.
+// Decodes the apply script's reply. scripts/lib/outcome.lua defines the same fields.
 
-/** @throws MalformedPacked when no script of ours wrote it. */
+/** @throws MalformedPacked if the reply is not in the script's format */
 export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
   if (bytes.length === 0) return [];
   return asArray(readPacked(bytes)).map((packed) => {

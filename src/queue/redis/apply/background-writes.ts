@@ -1,4 +1,4 @@
-// Writes to Redis on which no promise hangs: one at a time, and what Redis does not take is lost.
+// Best-effort writes to Redis. They run one at a time, and a failed write is dropped.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../../gen/mesh/v1/task_log.js";
 import { sealedLine, sealedProgress } from "../../../security/encryption/opened.js";
@@ -8,12 +8,12 @@ import type { RedisKeys } from "../keys.js";
 import { runPipeline } from "../pipeline.js";
 import { RedisScript } from "../script.js";
 
-/** What waits to be written; it bounds itself. */
+/** A buffer of pending writes. It enforces its own size limit. */
 export interface Waiting {
   readonly isEmpty: () => boolean;
-  /** Takes some of it and writes that. */
+  /** Removes a batch from the buffer and writes it. */
   readonly writeSome: () => Promise<unknown>;
-  /** A write failed: drops what waits. */
+  /** Drops the buffer after a failed write. */
   readonly letGo: () => void;
 }
 
@@ -25,7 +25,7 @@ class BackgroundWrites {
     this.#waiting = waiting;
   }
 
-  /** Writes until nothing waits any more, unless that is under way. */
+  /** Starts draining the buffer, unless that is already in progress. */
   wake(): void {
     if (!this.#writing) void this.#write();
   }
@@ -35,8 +35,7 @@ class BackgroundWrites {
     try {
       while (!this.#waiting.isEmpty()) await this.#waiting.writeSome();
     } catch {
-      // Whatever the error: nothing depends on these writes, and the state of Redis is told by
-      // others.
+      // Ignore all errors. Nothing depends on these writes, and Redis outages are reported elsewhere.
       this.#waiting.letGo();
     } finally {
       this.#writing = false;
@@ -44,11 +43,11 @@ class BackgroundWrites {
   }
 }
 
-// Writes down in Redis what handlers say, beside what the log decides.
+// Handlers' log lines are written directly to Redis, bypassing the Raft log.
 
-/** Lines of one write: some milliseconds of Redis's time. */
+/** Takes a few milliseconds of Redis time per write. */
 const MAX_LINES_PER_WRITE = 1_000;
-/** Bytes that wait for a write; past it new lines are let go. */
+/** Maximum buffered bytes. Further lines are dropped. */
 const MAX_WAITING_BYTES = 4_194_304;
 
 const logScript = new RedisScript("log.lua");
@@ -84,7 +83,7 @@ export class LogWriter {
     this.#seals = seals;
   }
 
-  /** Takes lines to be written soon; past the bound of what waits they are dropped. */
+  /** Buffers lines to be written soon. Lines that exceed the buffer's limit are dropped. */
   keep(all: readonly AttemptLines[]): void {
     for (const { taskId, fence, lines } of all) {
       for (const each of lines) {
@@ -134,7 +133,7 @@ export class LogWriter {
   }
 }
 
-/** Id, fence of the newest attempt, count and lines of each task. */
+/** Builds the script's arguments. For each task: its ID, the latest fence, the line count and the lines. */
 function argumentsOf(lines: readonly WaitingLine[]): (string | number | Buffer)[] {
   const byTask = new Map<string, WaitingLine[]>();
   for (const line of lines) {
@@ -148,12 +147,12 @@ function argumentsOf(lines: readonly WaitingLine[]): (string | number | Buffer)[
   });
 }
 
-// Writes the progress of running tasks to Redis, beside what the log decides: the newest of each task.
-// What Redis does not take is lost: the next one comes soon.
+// The latest progress of each running task is written directly to Redis, bypassing the Raft log. The next
+// update replaces one that fails.
 
-/** Tasks of one write: less than a millisecond of Redis's time. */
+/** Takes less than a millisecond of Redis time per write. */
 const MAX_TASKS_PER_WRITE = 200;
-/** Tasks that wait for a write; past it new ones are let go. */
+/** Maximum buffered tasks. Updates for further tasks are dropped. */
 const MAX_WAITING = 10_000;
 
 const progressScript = new RedisScript("progress.lua");
@@ -183,10 +182,7 @@ export class ProgressWriter {
     this.#seals = seals;
   }
 
-  /**
-   * Takes progress to be written soon, the newest of each task; past the bound of what waits it is
-   * dropped.
-   */
+  /** Buffers the latest progress of each task. Updates that exceed the buffer's limit are dropped. */
   keep(all: readonly AttemptProgress[]): void {
     for (const one of all) {
       if (this.#waiting.size < MAX_WAITING || this.#waiting.has(one.taskId)) {
@@ -213,12 +209,12 @@ export class ProgressWriter {
   }
 }
 
-// Writes what is set in the mesh to Redis, beside what the log decides: the newest. What Redis does not take
-// is lost until the next change, or the next leader.
+// A copy of the mesh's latest settings is written directly to Redis. If the write fails, the copy is stale
+// until the next change or the next leader.
 
 const settingsScript = new RedisScript("settings.lua");
 
-/** Tables of the mesh as frames of a snapshot, and the entry that they are of. */
+/** The mesh's tables, encoded as snapshot frames, as of the entry at `index`. */
 export interface Settings {
   readonly index: number;
   readonly tables: Uint8Array;
@@ -253,7 +249,10 @@ export class SettingsWriter {
   }
 }
 
-/** What is kept of them; undefined where there is nothing. @throws RedisUnavailable */
+/**
+ * Reads the stored settings. Undefined if there are none.
+ * @throws RedisUnavailable
+ */
 export async function readSettings(redis: Redis, keys: RedisKeys): Promise<Settings | undefined> {
   const [index, tables] = await callRedis(() =>
     redis.hmgetBuffer(keys.settings, "index", "tables"),

@@ -1,5 +1,5 @@
-// Writes committed entries as the apply script reads them: nested arrays in MessagePack, the items
-// of a command flat. What an entry means depends on the entry alone, never on this node's clock.
+// Encodes committed entries for the apply script, as nested MessagePack arrays with each command's items
+// flattened. The encoding depends only on the entry, never on this node's clock.
 import { isAscii } from "node:buffer";
 import type {
   Command,
@@ -36,10 +36,10 @@ import { AWAITED, encodeOptions, ELSEWHERE } from "../records/run-state.js";
 import type { Payload } from "../../../wire/payload.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
 
-/** Longer data and results are kept in keys of their own, so that lists and heads stay light. */
+/** Longer data and results are stored in separate keys, so that listings and task states stay small. */
 const INLINE_TEXT_LENGTH = 512;
 
-/** Bounds of what a task remembers of an error. */
+/** Limits on the error details stored with a task. */
 const MAX_ERROR_MESSAGE_LENGTH = 4_096;
 const MAX_ERROR_STACK_LENGTH = 8_192;
 const MAX_HISTORY_ERROR_LENGTH = 512;
@@ -51,7 +51,7 @@ const DEADLINE_EXCEEDED: TaskError = {
   stack: "",
 };
 
-/** Kinds of commands as apply.lua numbers its transitions. */
+/** Command kinds, as numbered in apply.lua. */
 const KIND = {
   submit: 1,
   assign: 2,
@@ -101,7 +101,7 @@ function writeEntry(writer: EntryWriter, index: number, batch: CommandBatch): vo
   const commands = batch.commands.filter(concernsTasks);
   const count = commands.length + commands.filter(suspends).length;
   writer.array(3).number(index).number(batch.atMs).array(count);
-  // Positions run through all submissions of the entry, see taskSequence.
+  // Sequences continue across all submissions in the entry. See taskSequence.
   let sequence = index * MAX_TASKS_PER_ENTRY;
   for (const command of commands) {
     writeCommand(writer, command, sequence, batch.atMs);
@@ -126,7 +126,7 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
       break;
     }
     case "finish": {
-      // An outcome of a kind that this version does not know: nothing may be made of it.
+      // Skip outcomes of a kind that this version does not know.
       const outcomes = kind.value.outcomes.filter(({ outcome }) => outcome !== undefined);
       writeHead(w, KIND.finish, 2, outcomes.length * 7);
       for (const item of outcomes) writeFinishItem(w, item);
@@ -316,7 +316,7 @@ function writeVariables(
   }
 }
 
-/** Begins a command of `length` values: its kind and its items, then what else it has. */
+/** Writes the start of a command of `length` values: its kind and the header of its item array. */
 function writeHead(writer: PackedWriter, kind: number, length: number, itemValues: number): void {
   writer.array(length).number(kind).array(itemValues);
 }
@@ -394,7 +394,10 @@ function historyText(error: TaskError | undefined): string {
   return cut(error?.message ?? "", MAX_HISTORY_ERROR_LENGTH);
 }
 
-/** Cuts text without splitting a surrogate pair. A sealed one takes more room, and opens up to where it is cut. */
+/**
+ * Truncates text without splitting a surrogate pair. Encrypted text gets a higher limit, and can be decrypted
+ * up to the cut.
+ */
 function cut(text: string, maxPlainLength: number): string {
   const maxLength = isSealed(text) ? 2 * maxPlainLength : maxPlainLength;
   if (text.length <= maxLength) return text;

@@ -1,26 +1,26 @@
-// What a command is to Redis: whether it changes anything there, and how many tasks it names.
+// Classifies commands by whether they change Redis and how many tasks they touch.
 import { itemsOf } from "../../../contract/input/variable-rules.js";
 import type { Command, CommandBatch, OperateCommand } from "../../../gen/mesh/v1/command.js";
 
-/** Most tasks that one Promote makes pending, whatever it asks for. */
+/** Maximum tasks per Promote command, regardless of its limit. */
 export const MAX_PROMOTED = 4_096;
 
-/** Most tasks that one Expire removes, whatever it asks for. */
+/** Maximum tasks per Expire command, regardless of its limit. */
 export const MAX_EXPIRED = 4_096;
 
-/** Most tasks that one Settle looks at, whatever it asks for. */
+/** Maximum tasks per Settle command, regardless of its limit. */
 export const MAX_SETTLED = 1_000;
 
 /**
- * Of the tasks that a command may reach, by its limit alone, about this part is counted: most reach few, and
- * one of them in a call must not keep out the entries behind it.
+ * The fraction of a command's limit that counts toward its cost. Most such commands touch few tasks, so one
+ * should not push later entries out of the call.
  */
 const REACHED_SHARE = 1 / 16;
 
-/** Commands that a client's call may be, as far as Redis is concerned. */
+/** The client operations that change Redis. */
 type Operable = Extract<Command["kind"], { readonly $case: "cancel" | "retry" | "edit" | "drop" }>;
 
-/** About how many tasks a batch changes: the measure of what it costs Redis. */
+/** Estimates how many tasks a batch changes, as a measure of its cost in Redis. */
 export function taskCount(batch: CommandBatch | undefined): number {
   let count = 0;
   for (const { kind } of batch?.commands ?? []) {
@@ -120,7 +120,7 @@ export function concernsTasks({ kind }: Command): boolean {
   }
 }
 
-/** The command that a client's call is, where Redis holds what it changes. */
+/** Returns the operation's command if it changes Redis. */
 export function operableOf({ command }: OperateCommand): Operable | undefined {
   switch (command?.kind?.$case) {
     case "cancel":
