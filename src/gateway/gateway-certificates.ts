@@ -1,5 +1,5 @@
-// What a gateway has of certificates: that of the mesh for its calls to nodes, and the one that its clients
-// see, which may be of a CA that browsers know.
+// A gateway's certificates: the mesh certificate for calls to nodes, and the one that it presents to clients,
+// which may come from a public CA.
 import type { Server as HttpServer } from "node:http";
 import { Server as TlsServer, type TlsOptions } from "node:tls";
 import type { Config } from "../platform/config/schema.js";
@@ -27,30 +27,30 @@ export class GatewayCertificates {
     this.#asksClients = clients === "certified" && this.#mesh !== undefined;
   }
 
-  /** That of the mesh, for calls to nodes; undefined where there is no TLS. */
+  /** The mesh certificate, for calls to nodes. Undefined without TLS. */
   get mesh(): CertificateWatch | undefined {
     return this.#mesh;
   }
 
-  /** For HTTPS; undefined where it is HTTP. */
+  /** The HTTPS options. Undefined for plain HTTP. */
   get server(): TlsOptions | undefined {
     if (this.#shown === undefined) return undefined;
-    // Whoever shows none is let in all the same, to be answered in words.
+    // Accept connections without a certificate, so that the client gets a readable error.
     return { ...this.#context(), requestCert: this.#asksClients, rejectUnauthorized: false };
   }
 
-  /** What is wrong with one of them, or soon will be. */
+  /** A current or upcoming problem with either certificate. */
   get trouble(): string | undefined {
     return this.#mesh?.trouble ?? this.#shown?.trouble;
   }
 
-  /** When the first of them ends: milliseconds since the epoch. */
+  /** The earliest expiry, in milliseconds since the epoch. */
   get expiresAtMs(): number | undefined {
     const ends = [this.#mesh, this.#shown].flatMap((one) => one?.expiresAtMs ?? []);
     return ends.length === 0 ? undefined : Math.min(...ends);
   }
 
-  /** New connections to the server are made with whatever is new. */
+  /** Makes the server use renewed certificates for new connections. */
   renew(server: HttpServer): void {
     if (!(server instanceof TlsServer)) return;
     for (const watch of new Set([this.#mesh, this.#shown])) {
@@ -58,7 +58,7 @@ export class GatewayCertificates {
     }
   }
 
-  /** Looks for new ones no more. */
+  /** Stops watching for renewals. */
   close(): void {
     this.#mesh?.close();
     this.#shown?.close();

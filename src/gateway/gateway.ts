@@ -1,5 +1,4 @@
-// The gateway as a whole: the registry's watch, the mesh client and the HTTP server, started and
-// stopped together.
+// Assembles the gateway. It starts and stops the registry watch, the mesh client and the HTTP server together.
 import { setMaxListeners } from "node:events";
 import type { AddressInfo } from "node:net";
 import type { FastifyInstance } from "fastify";
@@ -23,27 +22,27 @@ import type { ProcessControl } from "./process-control.js";
 import { buildServer } from "./server.js";
 import type { SubmissionSpans } from "./submissions/submission-spans.js";
 
-/** Used where the configuration names no Redis: its standard address. */
+/** Used if no Redis is configured. */
 const DEFAULT_REDIS_URL = "redis://127.0.0.1:6379";
 
 export interface GatewayOptions {
   readonly config: Config;
   readonly logger: Logger;
-  /** What is wrong with the links on purpose, shared with nodes. Default: `config.chaos`. */
+  /** Injected link faults, shared with nodes. Default: `config.chaos`. */
   readonly links?: LinkTable;
-  /** Where whoever started this gateway runs the nodes, too. */
+  /** Set if the process that started this gateway also runs the nodes. */
   readonly processes?: ProcessControl | undefined;
 }
 
 export interface RunningGateway {
   readonly host: string;
   readonly port: number;
-  /** Ends waits, lets other requests finish for up to 4 s, and closes. */
+  /** Ends long polls, lets other requests finish for up to 4 s, and closes. */
   stop(): Promise<void>;
 }
 
 /**
- * Starts a gateway; it listens once this resolves, whether nodes and Redis are there or not.
+ * Starts a gateway. It is listening once this resolves, even if the nodes or Redis are unavailable.
  * @throws PortTaken, BindFailed
  */
 export async function startGateway(options: GatewayOptions): Promise<RunningGateway> {
@@ -85,7 +84,8 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
   const certificateTrouble = (): string | undefined => certificates.trouble ?? access.trouble;
   const overview = new Overview({ mesh, certificateTrouble, ...surroundings });
   const stopping = new AbortController();
-  // Every request under way listens to it: their number is bounded elsewhere, and many are no leak.
+  // Every request in flight adds a listener. Their number is limited elsewhere, so many listeners are not a
+  // leak.
   setMaxListeners(0, stopping.signal);
   const app = buildServer({
     mesh,
@@ -125,7 +125,7 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
   return { host: bound.address, port: bound.port, stop: close };
 }
 
-/** Loads OpenTelemetry only where it is used. */
+/** Loads OpenTelemetry only if tracing is enabled. */
 async function openSpans(tracing: Tracing): Promise<SubmissionSpans> {
   const module = await import("./submissions/submission-spans.js");
   return new module.SubmissionSpans(tracing);
@@ -142,7 +142,7 @@ async function listen(app: FastifyInstance, host: string, port: number): Promise
   }
 }
 
-/** Connections that are still busy after `graceMs` are cut. */
+/** Connections that are still busy after `graceMs` are closed forcibly. */
 async function closeWithin(app: FastifyInstance, graceMs: number): Promise<void> {
   const cut = setTimeout(() => app.server.closeAllConnections(), graceMs);
   try {

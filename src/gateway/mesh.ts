@@ -1,4 +1,4 @@
-// The mesh as the routes see it.
+// The interface through which routes call the mesh.
 import type { FastifyRequest } from "fastify";
 import type { RegistryView } from "../platform/discovery/registry-watch.js";
 import type { ClusterListener } from "../rpc/calls/cluster-follower.js";
@@ -13,19 +13,24 @@ export type Registry = Pick<RegistryView, "records" | "formation" | "redisError"
 /** The calls made on behalf of one caller. Nodes apply that caller's permissions. */
 export type CallerMesh = MeshCalls;
 
-/** The mesh as the gateway itself asks it, which may do everything. */
+/** The mesh with the gateway's own, unrestricted permissions. */
 export interface Mesh extends CallerMesh {
-  /** The mesh as its leader sees it, now and at each change; returns how to end that. */
+  /**
+   * Subscribes to the leader's view of the mesh, now and on each change. Returns a function that unsubscribes.
+   */
   onCluster(listener: ClusterListener): () => void;
-  /** For somebody who calls the gateway. @param caller as `callerText` writes it */
+  /**
+   * Returns the mesh with a caller's permissions.
+   * @param caller in the format of `callerText`
+   */
   callingFor(caller: string): CallerMesh;
 }
 
-// The mesh for each caller: the nodes are told whose call it is, and go by what he may do.
+// Each call tells the nodes who the caller is, and they enforce that caller's permissions.
 
-/** @param mesh as the gateway itself asks it, and those who need to show nothing */
+/** @param mesh the gateway's own mesh, also used for callers that need no credentials */
 export function meshesOf(mesh: Mesh): (request: FastifyRequest) => CallerMesh {
-  // Submissions of one caller that arrive together share a call.
+  // Cached per caller, so that its concurrent submissions share a call.
   const known = new WeakMap<Principal, CallerMesh>();
   return (request) => {
     const caller = callerOf(request);

@@ -1,38 +1,39 @@
-// Node processes stopped and started on purpose. Whoever started them does it: a gateway alone cannot.
+// The interface for freezing, killing and restarting node processes. The supervisor that started them
+// implements it, because a gateway cannot do so alone.
 
 export type ProcessAction = "freeze" | "resume" | "kill" | "restart";
 
-/** What was done to a process, and not undone. */
+/** An injected process fault that is still in effect. */
 export type HeldState = "frozen" | "stopped";
 
 export interface ProcessControl {
-  /** Nodes whose processes stand still or are down on purpose. */
+  /** The nodes that are currently frozen or killed. */
   readonly held: ReadonlyMap<string, HeldState>;
   /** Called whenever `held` has changed. */
   onHeld(listener: () => void): void;
   /**
-   * @param forMs after which it is undone by itself; 0: not by itself
+   * @param forMs time until the action is undone automatically; 0 means never
    * @throws ProcessRefusal
    */
   act(id: string, action: ProcessAction, forMs: number): Promise<void>;
   /**
-   * Lets all go on that were frozen, and starts those that were killed; their names.
+   * Resumes all frozen nodes and restarts all killed ones. Returns their IDs.
    * @throws ProcessRefusal
    */
   releaseAll(): Promise<readonly string[]>;
 }
 
 export type ProcessRejectionReason =
-  /** No such node was started together with this gateway. */
+  /** The gateway's supervisor did not start this node. */
   | "unknown"
-  /** It has not become ready since the mesh was started. */
+  /** The node has not become ready since the mesh started. */
   | "starting"
-  /** Only a process that runs can be frozen. */
+  /** Only a running process can be frozen. */
   | "not-running"
-  /** Whoever started this gateway does not answer, or is stopping. */
+  /** The gateway's supervisor is not responding or is stopping. */
   | "no-answer";
 
-/** Thrown where nothing was done to the process of a node. */
+/** Thrown if an action on a node's process was not performed. */
 export class ProcessRefusal extends Error {
   override readonly name = "ProcessRefusal";
 
@@ -41,6 +42,6 @@ export class ProcessRefusal extends Error {
   }
 }
 
-/** What whoever asks is told where nobody supervises the nodes. */
+/** The error message if the nodes have no supervisor. */
 export const NOT_SUPERVISED =
   "this gateway does not manage the nodes: only processes run by `taskmesh up` can be frozen or killed";

@@ -1,5 +1,4 @@
-// The HTTP server: how bodies are read, how errors are answered, and the routes. It knows the mesh by
-// its interface alone.
+// Builds the HTTP server: body parsing, error responses and routes. It depends only on the mesh's interface.
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from "fastify";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { type ResponseBudget, limitResponses } from "./http/response-budget.js";
@@ -45,7 +44,7 @@ import { addEndpoint } from "./routes/endpoint.js";
 import { ENDPOINTS } from "./routes/index.js";
 import { STEP_LIMITS } from "../contract/input/request-limits.js";
 
-/** How often requests that have not come whole are looked at: of itself Node.js does so every 30 s. */
+/** How often to check for incomplete requests that have timed out. Node.js's default is 30 s. */
 const REQUEST_LOOK_MS = 1_000;
 
 export interface ServerOptions extends Omit<RouteContext, "meshOf"> {
@@ -53,7 +52,7 @@ export interface ServerOptions extends Omit<RouteContext, "meshOf"> {
   readonly bounds?: Partial<ServerLimits>;
 }
 
-/** What a client has time and room for; defaults in fixed-limits.ts. */
+/** Time and memory limits for clients. The defaults are in fixed-limits.ts. */
 export interface ServerLimits extends BodyPace, Omit<ResponseBudget, "maxBytes"> {
   readonly requestMs: number;
 }
@@ -68,14 +67,14 @@ const BOUNDS: ServerLimits = {
   waitLimitMs: RESPONSE_WAIT_LIMIT_MS,
 };
 
-/** The server, not listening yet. */
+/** Builds the server without listening. */
 export function buildServer(options: ServerOptions): FastifyInstance {
   const bounds = { ...BOUNDS, ...options.bounds };
   const { config, certificates, access, mesh } = options;
   const { bodiesBytes: maxBytes } = config.limits;
   const patience = {
     connectionsCheckingInterval: Math.min(REQUEST_LOOK_MS, bounds.requestMs),
-    // Node.js takes the longer of the two for the whole request, and the default for this one is 60 s.
+    // Node.js applies the longer of the two timeouts to the whole request, and this one defaults to 60 s.
     headersTimeout: bounds.requestMs,
   };
   const app = fastify({
@@ -86,7 +85,7 @@ export function buildServer(options: ServerOptions): FastifyInstance {
     // Event names are the longest parameters. A character can take two UTF-16 units.
     routerOptions: { maxParamLength: 2 * STEP_LIMITS.nameLength },
     forceCloseConnections: "idle",
-    // What came in before the connection was closed is answered as ever.
+    // Requests that arrive before the connection closes get a normal response.
     return503OnClosing: false,
     logger: false,
     clientErrorHandler: respondToClientError,
@@ -94,7 +93,7 @@ export function buildServer(options: ServerOptions): FastifyInstance {
       respondWithError(error, request, reply, options.logger);
     },
   });
-  // Node.js drops what comes behind the 1,000th without a word; their bytes have a bound of their own.
+  // By default, Node.js silently drops headers after the 1,000th. Their total size is limited separately.
   app.server.maxHeadersCount = 0;
   const certified = config.gateway.clients === "certified" && config.tls.folder !== undefined;
   const isSecure = certificates?.server !== undefined;
@@ -108,13 +107,13 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   limitBodies(app, { maxBytes, ...bounds });
   limitResponses(app, { maxBytes, ...bounds });
   app.addHook("onSend", (_request, reply, payload, done) => {
-    // Kept open for another request, the connection would hold up the gateway's stop.
+    // A keep-alive connection would delay shutdown.
     if (options.stopping.aborted) reply.header("connection", "close");
     done(null, payload);
   });
   const methods = new MethodTable();
   app.addHook("onRoute", ({ url, method }) => {
-    // Files are no calls.
+    // Static files are not calls.
     if (!url.endsWith("*")) methods.add(url, [method].flat());
   });
   app.setErrorHandler((error, request, reply) => {
@@ -139,13 +138,13 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   return app;
 }
 
-/** An HTTPS server has all that an HTTP server has, which is what the rest of the gateway knows. */
+/** An HTTPS server has the full HTTP server interface, so the rest of the gateway need not distinguish them. */
 function httpsOptions(certificates: GatewayCertificates | undefined, patience: object): object {
   const identity = certificates?.server;
   return identity === undefined ? {} : { https: { ...patience, ...identity } };
 }
 
-/** Many libraries name a media type for a body that they do not send. */
+/** Many libraries send Content-Type without a body. */
 function forgetTypeOfNothing({ raw }: FastifyRequest, _reply: FastifyReply, done: () => void) {
   const { "content-length": length = "0", "transfer-encoding": encoding } = raw.headers;
   if (length === "0" && encoding === undefined) delete raw.headers["content-type"];

@@ -1,23 +1,23 @@
-// Bounds the bodies that a gateway has in its hands. A large one is charged as it arrives; a small one,
-// which may not take more room than the headers before it, once it is there, and to a share of its own:
-// uploads, however many and slow, keep no small submission waiting.
+// Limits the memory held by request bodies. A large body is charged as it arrives. A small body, no larger than
+// the header limit, is charged once complete and to a separate share. Slow uploads therefore never block small
+// submissions.
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import { BodyPool, type BodyPace, MeteredBody, tooMany } from "./body-pool.js";
 
-/** A body that announces more is charged as it arrives. */
+/** A body with a larger Content-Length is charged as it arrives. */
 const SMALL_BODY_BYTES = 16_384;
-/** Part of all room that only small bodies take. */
+/** Fraction of the budget reserved for small bodies. */
 const SMALL_SHARE = 1 / 8;
 
 export interface BodyBudget extends BodyPace {
-  /** Of all bodies together; one that is larger, or the first of those that fill it, goes past it. */
+  /** Total for all bodies. A single larger body, or the oldest of those that fill the budget, may exceed it. */
   readonly maxBytes: number;
 }
 
 /**
- * Holds every request with a body to the budget: 503 where it has waited too long for room, 408 where
- * it holds some and does not come on. What it holds it gives back when its answer is made.
+ * Applies the budget to every request with a body. A request gets 503 if it waits too long for memory, and 408
+ * if it holds memory and arrives too slowly. The memory is released when the response is sent.
  */
 export function limitBodies(app: FastifyInstance, { maxBytes, ...pace }: BodyBudget): void {
   const small = new WeightedSemaphore(Math.max(SMALL_BODY_BYTES, maxBytes * SMALL_SHARE));
@@ -65,13 +65,13 @@ export function limitBodies(app: FastifyInstance, { maxBytes, ...pace }: BodyBud
   });
 }
 
-/** Of a body without a length: more than a small one has. */
+/** A body of unknown length counts as large. */
 function announcedBytes({ headers }: FastifyRequest): number {
   if (headers["transfer-encoding"] !== undefined) return Infinity;
   return Number(headers["content-length"] ?? 0);
 }
 
-/** Ends the one where the other has ended before it was whole. */
+/** Destroys the metered body if the request closes before it is complete. */
 function letFlow({ raw }: FastifyRequest, body: MeteredBody, reply: FastifyReply): void {
   const broken = (): void => {
     if (!raw.complete) body.destroy(new Error("the client hung up"));
@@ -79,7 +79,7 @@ function letFlow({ raw }: FastifyRequest, body: MeteredBody, reply: FastifyReply
   raw.once("close", broken);
   body.once("close", () => raw.off("close", broken));
   body.once("error", () => {
-    // The rest of it is let go as it comes: the connection is of no more use.
+    // Discard the rest of the body. The connection cannot be reused.
     raw.unpipe(body);
     raw.resume();
     if (!reply.sent) reply.header("connection", "close");

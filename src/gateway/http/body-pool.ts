@@ -1,9 +1,9 @@
-// The memory that the bodies of requests share: each holds what has arrived of it, so that a slow one
-// holds little and keeps nobody waiting for what it has only announced.
+// The memory pool shared by request bodies. Each body is charged only for the bytes received, so a slow one
+// cannot block others with its declared length.
 import { Transform, type TransformCallback } from "node:stream";
 import { HttpProblem } from "./problem.js";
 
-/** What one body holds. */
+/** The memory held by one body. */
 class BodyCharge {
   readonly #pool: BodyPool;
   #bytes = 0;
@@ -18,11 +18,11 @@ class BodyCharge {
   }
 
   /**
-   * Asks for more; at most one such call is under way at a time.
-   * @param answer called at once or later, with false where that would take longer than `waitMs`
+   * Requests more memory. At most one call may be pending.
+   * @param answer called immediately or later; false if the wait exceeds `waitMs`
    */
   add(bytes: number, waitMs: number, answer: (granted: boolean) => void): void {
-    // What still comes of a body that was answered is let go.
+    // Discard data that arrives after the response.
     if (this.#isReleased) {
       answer(false);
       return;
@@ -33,12 +33,12 @@ class BodyCharge {
     });
   }
 
-  /** All of it has arrived. */
+  /** Marks the body as fully received. */
   whole(): void {
     this.#pool.noteWhole(this);
   }
 
-  /** Gives back what it holds; a second call does nothing. */
+  /** Releases the memory. Idempotent. */
   release(): void {
     if (this.#isReleased) return;
     this.#isReleased = true;
@@ -52,15 +52,17 @@ interface Waiting {
 }
 
 /**
- * Invariant: no body waits for another one that waits itself. Where every body that holds something is
- * still to come, the one that came first may go past the size: it ends, and gives way.
+ * Invariant: no body waits for another that is itself waiting. If every body that holds memory is incomplete,
+ * the oldest may exceed the pool's size, so that it finishes and releases its share.
  */
 export class BodyPool {
   readonly #sizeBytes: number;
   #heldBytes = 0;
-  /** Of bodies that have arrived and are being answered: they will give it back whatever others do. */
+  /**
+   * Bytes of complete bodies whose requests are being handled. They are released regardless of other bodies.
+   */
   #wholeBytes = 0;
-  /** Bodies that are still arriving, in the order in which they began. */
+  /** Bodies that are still arriving, oldest first. */
   readonly #coming = new Set<BodyCharge>();
   readonly #waiting = new Map<BodyCharge, Waiting>();
 
@@ -68,7 +70,7 @@ export class BodyPool {
     this.#sizeBytes = sizeBytes;
   }
 
-  /** For a body that begins to arrive. */
+  /** Opens a charge for a new body. */
   open(): BodyCharge {
     const charge = new BodyCharge(this);
     this.#coming.add(charge);
@@ -128,15 +130,15 @@ export class BodyPool {
   }
 }
 
-// A body on its way in: read no faster than there is room for it, and ended where it comes too slowly
-// for what it holds.
+// An incoming body is read only as fast as memory allows, and is aborted if it holds memory and arrives too
+// slowly.
 
 export interface BodyPace {
-  /** How long a body waits for room before it is refused, in milliseconds. */
+  /** How long a body waits for memory before it is rejected. */
   readonly waitMs: number;
-  /** A body that holds more than this must come on. */
+  /** The minimum rate applies once a body holds more than this. */
   readonly patientBytes: number;
-  /** So much of it, within each `lookMs`. */
+  /** The minimum bytes per `lookMs`. */
   readonly leastBytes: number;
   readonly lookMs: number;
 }
@@ -147,7 +149,9 @@ export class MeteredBody extends Transform {
   readonly #timer: NodeJS.Timeout;
   #arrivedBytes = 0;
   #isWaiting = false;
-  /** It waited for room at the last look: what came since then says nothing of its client. */
+  /**
+   * Whether it was waiting for memory at the last check. If so, the client is not to blame for the low rate.
+   */
   #hasWaited = false;
 
   constructor(charge: BodyCharge, pace: BodyPace) {
@@ -189,7 +193,7 @@ export class MeteredBody extends Transform {
   }
 }
 
-/** Of a body for which there was no room in time. */
+/** The error for a body that did not get memory in time. */
 export function tooMany(): HttpProblem {
   const detail = "the gateway's memory limit for request bodies has been reached";
   return new HttpProblem(503, "overloaded", detail, { retryAfterMs: 1_000 });

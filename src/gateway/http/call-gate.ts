@@ -1,5 +1,5 @@
-// The gate of a gateway: before anything else looks at a request it is established who sent it, and whether
-// that may make the call. A route that is added later is behind it, too, or the gateway does not start.
+// Authenticates and authorizes every request before any other handling. Routes added later are covered too: a
+// route without a declared right prevents the gateway from starting.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { type AuditLog, isAudited } from "../../security/access/audit-log.js";
 import type { CallRates } from "../../security/access/rate-limits.js";
@@ -20,32 +20,32 @@ const UNSHOWN: Principal = {
 };
 
 export interface GateOptions {
-  /** Name of the mesh. */
+  /** The mesh's name. */
   readonly mesh: string;
-  /** Whether clients have to show a certificate of it. */
+  /** Whether clients must present a mesh certificate. */
   readonly certified: boolean;
-  /** Default: clients need none. */
+  /** Default: no token is required. */
   readonly tokens?: KnownTokens | undefined;
-  /** Default: clients call as often as they like. */
+  /** Default: no rate limit. */
   readonly rates?: CallRates | undefined;
-  /** Where is written down who has changed what. Default: nobody does. */
+  /** Records who changed what. Default: no audit log. */
   readonly audit?: AuditLog | undefined;
   readonly cookie: SessionCookie;
 }
 
 const callers = new WeakMap<FastifyRequest, Principal>();
 
-/** Who sent a request that the gate has let in. */
+/** The caller of a request that passed the gate. */
 export function callerOf(request: FastifyRequest): Principal {
   return callers.get(request) ?? ANYBODY;
 }
 
-/** Says who has sent a request, where that is known later. */
+/** Sets the caller of a request that authenticates later, such as a login. */
 export function knowCaller(request: FastifyRequest, caller: Principal): void {
   callers.set(request, caller);
 }
 
-/** Refuses what its caller may not do; to be called before any route is added. */
+/** Rejects unauthorized calls. Call it before adding any route. */
 export function gateCalls(app: FastifyInstance, options: GateOptions): void {
   const { tokens, rates, audit } = options;
   const identify = identifying(options);
@@ -56,7 +56,7 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
   });
   app.addHook("onRequest", (request, reply, done) => {
     const { url } = request.routeOptions;
-    // There is nothing to be had where there is no route.
+    // An unknown route has nothing to protect.
     if (request.is404 || url === undefined) {
       done();
       return;
@@ -68,7 +68,7 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
       callers.set(request, principal);
       if (refusal !== undefined) {
         if (tokens !== undefined) reply.header("www-authenticate", 'Bearer realm="taskmesh"');
-        // His CA may be trusted a moment later, which only another connection finds out.
+        // The client's CA may become trusted soon, which takes effect only on a new connection.
         else if (principal.kind === "stranger") reply.header("connection", "close");
         const { code, message, retryAfterMs } = refusal;
         done(new HttpProblem(STATUS[code], code, message, { retryAfterMs }));
@@ -94,7 +94,7 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
   });
 }
 
-/** Writes down each call that changes something, or was refused to, once it is answered. */
+/** Audits every mutating call, including rejected ones, after its response. */
 function writeDown(app: FastifyInstance, audit: AuditLog): void {
   app.addHook("onResponse", (request, reply, done) => {
     const { url: route = "" } = request.routeOptions;
@@ -104,7 +104,7 @@ function writeDown(app: FastifyInstance, audit: AuditLog): void {
       audit.write({
         who: nameOf(callerOf(request)),
         call: `${request.method} ${route}`,
-        // The query may say more than is to be kept.
+        // Omit the query, which may contain data that should not be logged.
         target:
           typeof location === "string"
             ? location.slice(pathPrefix(request).length)
@@ -117,7 +117,7 @@ function writeDown(app: FastifyInstance, audit: AuditLog): void {
   });
 }
 
-/** Tells who sends a request: by its token, by the session of its page, or by the certificate of its connection. */
+/** Identifies the caller by its token, its session cookie, or its connection's certificate. */
 function identifying({ mesh, certified, tokens, cookie }: GateOptions) {
   const known = new WeakMap<object, Principal>();
   const holderAt = (socket: object): Principal => {
@@ -131,7 +131,8 @@ function identifying({ mesh, certified, tokens, cookie }: GateOptions) {
     if (tokens === undefined) return holder ?? ANYBODY;
     const session = authorization === undefined ? cookie.of(request) : undefined;
     if (session === undefined) return callerBy(holder ?? UNSHOWN, authorization, tokens, address);
-    // Browsers send cookies along with whatever any page makes them send. The answer to a read it cannot see.
+    // CSRF protection: any page can make a browser send the cookie. Reads are safe, because that page cannot
+    // see the response.
     const isRead = request.method === "GET" || request.method === "HEAD";
     if (isRead || pageOf(request) === "own") {
       return address === undefined

@@ -1,8 +1,7 @@
-// An AbortSignal for what is done on behalf of one request: aborted when its client hangs up, or
-// when the gateway stops.
+// A per-request AbortSignal that fires when the client disconnects or the gateway stops.
 import type { FastifyReply } from "fastify";
 
-/** The signal, and what to call when the request has been answered. */
+/** Returns the signal, and a cleanup function to call after the response. */
 export function clientSignal(
   reply: FastifyReply,
   stopping: AbortSignal,

@@ -1,5 +1,5 @@
-// Server-sent events as text: a frame for each change, and ids from which a client can go on.
-// Source: WHATWG HTML, "Server-sent events".
+// Formats server-sent events: one frame per change, with IDs from which a client can resume. See WHATWG HTML,
+// "Server-sent events".
 import { once } from "node:events";
 import type { ServerResponse } from "node:http";
 import type { WatchClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
@@ -10,20 +10,19 @@ import { CLUSTER_EVENT } from "../../contract/resources/cluster.js";
 import { EVENT_HEARTBEAT_MS } from "./fixed-limits.js";
 import { SAFE_HEADERS } from "./safe-headers.js";
 
-/** Wait before a client connects again, in milliseconds. */
+/** How long a client waits before reconnecting. */
 const CLIENT_RETRY_MS = 1_000;
 
-/** The text with which a stream begins. */
 function openingFrame(): string {
   return `retry: ${CLIENT_RETRY_MS}\n\n`;
 }
 
-/** Sent where nothing happens, so that proxies and clients see that the stream lives. */
+/** Sent periodically, so that proxies and clients see that an idle stream is alive. */
 function heartbeatFrame(): string {
   return ": alive\n\n";
 }
 
-/** The text of one step. Without a change it moves the client's last event id alone. */
+/** Formats one step. A step without changes only advances the client's last event ID. */
 export function framesOf(step: WatchStep): string {
   if (step.kind === "reset") {
     const data = JSON.stringify({ oldestIndex: step.next.index });
@@ -32,7 +31,7 @@ export function framesOf(step: WatchStep): string {
   return step.changes.map(changeFrame).join("") + `id: ${idBefore(step.next)}\n\n`;
 }
 
-/** The text of a state of the mesh. It has no id: who comes back is told the newest anyhow. */
+/** Formats a cluster state. It has no ID, because a reconnecting client always gets the latest state. */
 export function clusterFrame(state: WatchClusterResponse): string {
   return `event: cluster\ndata: ${JSON.stringify(CLUSTER_EVENT.value(state))}\n\n`;
 }
@@ -56,19 +55,19 @@ function endView({ attempt, outcome, error }: EndedAttempt): object {
   return { attempt, outcome: outcomeName[outcome], error: error === "" ? null : error };
 }
 
-/** The id of the last event before a place. */
+/** The ID of the last event before a position. */
 function idBefore({ index, position }: WatchPosition): string {
   return position === 0 ? String(Math.max(0, index - 1)) : `${index}-${position - 1}`;
 }
 
-// One client's stream of server-sent events: nothing is buffered for a client that does not read,
-// beyond what its socket takes and the newest state of the mesh.
+// One client's event stream. For a client that does not read, nothing is buffered beyond the socket's buffer
+// and the latest cluster state.
 
 const HEADERS = {
   "content-type": "text/event-stream; charset=utf-8",
   "cache-control": "no-store",
   ...SAFE_HEADERS,
-  // Asks a proxy such as nginx not to hold events back.
+  // Disables buffering in proxies such as nginx.
   "x-accel-buffering": "no",
 } as const;
 
@@ -77,30 +76,30 @@ export class EventWriter {
   readonly #heartbeat: NodeJS.Timeout;
   #newest: string | undefined;
 
-  /** Begins the answer. */
+  /** Starts the response. */
   constructor(response: ServerResponse) {
     this.#response = response;
     response.writeHead(200, HEADERS);
     response.write(openingFrame());
     response.on("drain", () => this.#writeNewest());
     this.#heartbeat = setInterval(() => {
-      // Heartbeats wait for a client that does not read, as events do.
+      // Heartbeats respect backpressure, as events do.
       if (!response.writableNeedDrain) response.write(heartbeatFrame());
     }, EVENT_HEARTBEAT_MS);
   }
 
-  /** Writes every one of these; resolves once the client has taken enough of what was written. */
+  /** Writes the frames without dropping any. Resolves once the socket can take more. */
   async write(frames: string, signal: AbortSignal): Promise<void> {
     if (!this.#response.write(frames)) await once(this.#response, "drain", { signal });
   }
 
-  /** Writes it as soon as the client reads; a newer one takes its place until then. */
+  /** Writes the frame when the socket can take it. Until then, a newer frame replaces it. */
   offer(frame: string): void {
     this.#newest = frame;
     if (!this.#response.writableNeedDrain) this.#writeNewest();
   }
 
-  /** Ends the response; what was not written yet is dropped. */
+  /** Ends the response and drops any pending frame. */
   end(): void {
     clearInterval(this.#heartbeat);
     this.#newest = undefined;

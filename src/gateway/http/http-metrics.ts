@@ -1,5 +1,4 @@
-// What a gateway measures of its HTTP calls. Routes are told by their pattern, so that their number is
-// bounded whatever clients ask for.
+// HTTP metrics of the gateway. Routes are labelled by pattern, so that clients cannot increase the cardinality.
 import type { FastifyInstance } from "fastify";
 import {
   addCertificateMetric,
@@ -9,12 +8,12 @@ import {
   watchProcess,
 } from "../../platform/telemetry/metrics.js";
 
-/** Stands for paths that are no route. */
+/** The label for paths that match no route. */
 const NO_ROUTE = "other";
 
 /**
- * Counts what `app` answers from now on; returns what writes it in Prometheus' text format.
- * @param certificateEndsAtMs milliseconds since the epoch; undefined where there is no TLS
+ * Measures the responses of `app`, and returns a function that renders the metrics in Prometheus text format.
+ * @param certificateEndsAtMs milliseconds since the epoch; undefined without TLS
  */
 export function measureRequests(
   app: FastifyInstance,

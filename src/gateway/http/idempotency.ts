@@ -8,22 +8,22 @@ import { newOperation } from "../../rpc/transport/operation-id.js";
 import { callerOf } from "./call-gate.js";
 import { invalidFields, HttpProblem } from "./problem.js";
 
-// The identity of a call that changes something: derived from its Idempotency-Key, so that it is the same
-// one whichever gateway it comes to, or new.
+// The identity of a mutating call. It is derived from the Idempotency-Key, so that it is the same on every
+// gateway. Without a key, it is new.
 
-/** How long a call that is repeated with its key is recognised. */
+/** How long a repeated key is recognized. */
 const KEY_WINDOW_MS = 10 * 60_000;
 
 /**
- * Its expiry is by this process's clock: MeshCaller makes log time of it.
- * @throws HttpProblem 422 for an Idempotency-Key that is none
+ * The expiry uses this process's clock. MeshCaller converts it to log time.
+ * @throws HttpProblem 422 for an invalid Idempotency-Key
  */
 export function operationOf(request: FastifyRequest): Operation {
   const key = idempotencyKeyOf(request);
   if (key === undefined) return newOperation(Date.now());
   const [path = ""] = request.url.split("?");
   const caller = callerOf(request);
-  // A key is its caller's own: what came of his call is nothing for another one.
+  // Keys are scoped to the caller, so that one caller cannot get another's result.
   const whose = caller.kind === "granted" ? [caller.name] : [];
   return {
     id: digest(["key", key, request.method, path, ...whose]),
@@ -36,22 +36,25 @@ function digest(value: unknown): string {
   return createHash("sha256").update(JSON.stringify(value, inOrder)).digest("base64url");
 }
 
-/** The same fields in another order are the same body. */
+/** Sorts object keys, so that field order does not affect the fingerprint. */
 function inOrder(_key: string, value: unknown): unknown {
   if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
   return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
-// The header Idempotency-Key, as the text that its client meant: two keys that differ stay two, and the
-// same key is the same one in a header and in a body.
+// The Idempotency-Key header is decoded as UTF-8, so that different keys stay distinct and a key means the same
+// in a header and in a body.
 
 const HEADER = "Idempotency-Key";
 
-/** Undefined where the request has none. @throws HttpProblem 422 */
+/**
+ * Undefined if the request has no key.
+ * @throws HttpProblem 422
+ */
 export function idempotencyKeyOf(request: FastifyRequest): string | undefined {
   const given = request.headers["idempotency-key"];
   if (given === undefined) return undefined;
-  // `headers` has joined them: two keys would be one, "a, b".
+  // `headers` joins repeated headers, which would turn two keys into "a, b".
   const { rawHeaders } = request.raw;
   const names = rawHeaders.filter((_text, at) => at % 2 === 0);
   const count = names.filter((name) => name.toLowerCase() === HEADER.toLowerCase()).length;
@@ -73,10 +76,10 @@ function invalidKey(message: string) {
   return invalidFields([{ field: HEADER, message }]);
 }
 
-// Calls that this gateway carries out by itself, without the log: repeated with their Idempotency-Key they do
-// nothing more and get the first answer.
+// Deduplicates calls that the gateway executes locally, without the log. A call repeated with the same
+// Idempotency-Key has no effect and returns the first response.
 
-/** Past it those that were answered first are forgotten. */
+/** Beyond this many, the oldest calls are evicted. */
 const MAX_CALLS = 1_000;
 
 interface Answered {
@@ -90,8 +93,8 @@ export class AnsweredCalls {
   readonly #calls = new Map<string, Answered>();
 
   /**
-   * Does it, or gives the answer that it had; what was refused is tried anew.
-   * @throws HttpProblem 422 for a key that is none, or that was used with another body
+   * Runs `act`, or returns its earlier result. A failed call runs again.
+   * @throws HttpProblem 422 if the key is invalid or was used with another body
    */
   async once<T>(request: FastifyRequest, act: () => Promise<T>): Promise<T> {
     if (idempotencyKeyOf(request) === undefined) return act();

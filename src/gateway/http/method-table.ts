@@ -1,5 +1,5 @@
-// Which methods each path knows: the list of calls, and what tells a wrong method from an unknown path
-// (RFC 9110 §15.5.6 asks for Allow).
+// Records the methods of each path. It lists the calls, and distinguishes a wrong method from an unknown path
+// (RFC 9110 §15.5.6 requires Allow).
 
 export class MethodTable {
   readonly #paths = new Map<string, { readonly match: RegExp; readonly methods: Set<string> }>();
@@ -21,7 +21,7 @@ export class MethodTable {
     });
   }
 
-  /** Methods of a path, sorted; none where it is unknown. */
+  /** The methods of a path, sorted. Empty for an unknown path. */
   allowed(path: string): readonly string[] {
     const found = new Set<string>();
     for (const { match, methods } of this.#paths.values()) {

@@ -1,4 +1,4 @@
-// Problem details (RFC 9457): the one form of every error that the gateway answers with.
+// Problem details (RFC 9457), the format of every error response of the gateway.
 import { STATUS_CODES } from "node:http";
 
 export const PROBLEM_CONTENT_TYPE = "application/problem+json; charset=utf-8";
@@ -11,14 +11,14 @@ export interface FieldError {
 
 export interface ProblemOptions {
   readonly field?: string | undefined;
-  /** Every problem of the request, where there are several. */
+  /** All field errors of the request, if there are several. */
   readonly errors?: readonly FieldError[] | undefined;
   readonly retryAfterMs?: number | undefined;
-  /** Methods that the resource knows, for 405. */
+  /** The supported methods, for 405. */
   readonly allow?: readonly string[] | undefined;
 }
 
-/** Thrown by a route to answer with a problem. */
+/** Thrown by a route to respond with a problem. */
 export class HttpProblem extends Error {
   override readonly name = "HttpProblem";
 
@@ -32,7 +32,7 @@ export class HttpProblem extends Error {
   }
 }
 
-/** What is wrong with a request's fields, as one problem that names the first and lists all. */
+/** Combines field errors into one problem that names the first and lists all. */
 export function invalidFields(errors: readonly FieldError[]): HttpProblem {
   const first = errors[0] ?? { field: "", message: "invalid" };
   const more = errors.length > 1 ? ` (and ${errors.length - 1} more)` : "";
@@ -40,7 +40,7 @@ export function invalidFields(errors: readonly FieldError[]): HttpProblem {
   return new HttpProblem(422, "invalid_field", detail, { field: first.field, errors });
 }
 
-/** The JSON object of a problem. `instance` is the path that was asked for. */
+/** The JSON body of a problem. `instance` is the requested path. */
 export function problemBody(problem: HttpProblem, instance?: string): Record<string, unknown> {
   const { status, code, detail, options } = problem;
   return {
@@ -55,7 +55,7 @@ export function problemBody(problem: HttpProblem, instance?: string): Record<str
   };
 }
 
-/** Value of Retry-After, whole seconds, at least 1; undefined where trying again does not help. */
+/** The Retry-After value in whole seconds, at least 1. Undefined if retrying does not help. */
 export function retryAfterSeconds(problem: HttpProblem): number | undefined {
   const { retryAfterMs } = problem.options;
   if (retryAfterMs === undefined || retryAfterMs <= 0) return undefined;

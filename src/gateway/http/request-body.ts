@@ -1,5 +1,5 @@
-// The body of a request as text: JSON comes in UTF-8 and as it is; what does not is refused and not
-// guessed at, so that no task holds other data than was sent.
+// Decodes request bodies. JSON must be uncompressed UTF-8. Anything else is rejected instead of guessed at, so
+// that a task holds exactly the data that was sent.
 import { isUtf8 } from "node:buffer";
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { MAX_JSON_DEPTH, readJson } from "../../contract/input/json-text.js";
@@ -8,9 +8,9 @@ import { HttpProblem } from "./problem.js";
 const UTF8 = new TextDecoder();
 
 /**
- * Takes bodies of these media types.
- * @param bodyLimit bytes; default: that of the server
- * @param parse what it throws is the answer
+ * Registers a parser for these media types.
+ * @param bodyLimit in bytes; defaults to the server's limit
+ * @param parse an error that it throws becomes the response
  */
 export function takeBodies(
   app: FastifyInstance,
@@ -28,13 +28,17 @@ export function takeBodies(
   });
 }
 
-/** Of a call that takes one. @param form what the body must be @throws HttpProblem 400 */
+/**
+ * Rejects an empty body.
+ * @param form the expected form, for the error message
+ * @throws HttpProblem 400
+ */
 export function requireBody(body: unknown, form: "a JSON object" | "a JSON array"): void {
   if (body !== undefined) return;
   throw new HttpProblem(400, "malformed_json", `the body is empty; it must be ${form}`);
 }
 
-/** @throws HttpProblem 415 for another encoding, 400 for bytes that are no UTF-8 */
+/** @throws HttpProblem 415 for another encoding, 400 for invalid UTF-8 */
 function bodyText(request: FastifyRequest, body: Buffer): string {
   const encoding = request.headers["content-encoding"];
   if (encoding !== undefined && encoding.toLowerCase() !== "identity") {
@@ -53,9 +57,9 @@ function bodyText(request: FastifyRequest, body: Buffer): string {
   return UTF8.decode(body);
 }
 
-// Reads a JSON body by the rule of src/contract/input, and answers what breaks it.
+// Parses a JSON body by the rules of src/contract/input, and converts violations to problems.
 
-/** Levels that a body has around the data of a task: a batch, its item, the task of a schedule. */
+/** Nesting levels around a task's data in a body: a batch, its item, a schedule's task. */
 const LEVELS_AROUND_DATA = 4;
 
 /**

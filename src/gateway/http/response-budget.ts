@@ -1,19 +1,19 @@
-// Bounds the answers that wait for their clients to read them. A large one is written as its client takes
-// it, so that it can be told whether it does.
+// Limits the memory held by responses that clients have not read yet. A large response is written in chunks, so
+// that a stalled client can be detected.
 import { Readable } from "node:stream";
 import type { ServerResponse } from "node:http";
 import type { FastifyInstance } from "fastify";
 
-/** A smaller one is in the system's hands at once, or holds no more than a connection does anyway. */
+/** A smaller response fits in the socket buffer, or holds no more memory than the connection itself. */
 const LARGE_RESPONSE_BYTES = 65_536;
 const PIECE_BYTES = 65_536;
 
 export interface ResponseBudget {
-  /** Of all large answers that are being read together; past it the one in hand the longest is cut off. */
+  /** Total for all large responses in flight. Beyond it, the oldest is aborted. */
   readonly maxBytes: number;
-  /** An answer in hand for less is not cut off for others, in milliseconds. */
+  /** A response younger than this is not aborted to make room for others. */
   readonly waitLimitMs: number;
-  /** An answer of which nothing is taken for so long is cut off, in milliseconds. */
+  /** A response is aborted if its client reads nothing for this long. */
   readonly stallMs: number;
 }
 
@@ -23,7 +23,7 @@ interface Answer {
   readonly cutOff: () => void;
 }
 
-/** Cuts off clients that do not read what they asked for: their connections are closed. */
+/** Closes the connections of clients that do not read their responses. */
 export function limitResponses(app: FastifyInstance, budget: ResponseBudget): void {
   const answers = new Set<Answer>();
   let heldBytes = 0;
@@ -62,7 +62,7 @@ export function limitResponses(app: FastifyInstance, budget: ResponseBudget): vo
   });
 }
 
-/** The answer piece by piece, each when the one before is taken. */
+/** Streams a response in chunks, each after the previous one is consumed. */
 class TakenInPieces extends Readable {
   readonly #bytes: Buffer;
   readonly #timer: NodeJS.Timeout;

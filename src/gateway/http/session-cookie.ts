@@ -1,4 +1,4 @@
-// The session of somebody who has logged in to the pages of a gateway, in a cookie that no script can read.
+// The HttpOnly cookie that holds a dashboard session.
 import { parseCookie, stringifySetCookie } from "cookie";
 import type { FastifyRequest } from "fastify";
 
@@ -7,21 +7,24 @@ export class SessionCookie {
   readonly #isSecure: boolean;
 
   /**
-   * @param mesh whose pages it is for, by its name: cookies do not tell the ports of a machine apart
+   * @param mesh the mesh's name, part of the cookie name because cookies are not isolated by port
    * @param isSecure whether the gateway has TLS
    */
   constructor(mesh: string, isSecure: boolean) {
-    // The prefix has browsers refuse it from anybody but this very host, by TLS.
+    // With this prefix, browsers accept the cookie only from this exact host over TLS.
     this.#name = `${isSecure ? "__Host-" : ""}taskmesh-${mesh}`;
     this.#isSecure = isSecure;
   }
 
-  /** The session that came with a request. */
+  /** The request's session, if any. */
   of({ headers }: Pick<FastifyRequest, "headers">): string | undefined {
     return parseCookie(headers.cookie ?? "")[this.#name] || undefined;
   }
 
-  /** The header that sets it. @param lastingMs 0: removes it */
+  /**
+   * The Set-Cookie value.
+   * @param lastingMs 0 removes the cookie
+   */
   header(session: string, lastingMs: number): string {
     return stringifySetCookie({
       name: this.#name,
@@ -35,7 +38,10 @@ export class SessionCookie {
   }
 }
 
-/** From where a request was sent, as browsers tell it and pages cannot change; others do not tell. */
+/**
+ * Classifies a request's origin from headers that browsers set and pages cannot forge. Other clients send
+ * neither header.
+ */
 export function pageOf({ headers }: Pick<FastifyRequest, "headers">): "own" | "foreign" | "untold" {
   const { origin, host, "sec-fetch-site": site } = headers;
   if (site !== undefined) return site === "same-origin" ? "own" : "foreign";

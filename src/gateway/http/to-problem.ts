@@ -1,4 +1,4 @@
-// The one place where an error of any kind becomes a problem; what is not known is masked.
+// Converts any error to a problem. The details of unknown errors are hidden.
 import { STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
@@ -13,8 +13,8 @@ interface FrameworkError {
 }
 
 /**
- * A problem for any error. Status 500 stands for one that is none of ours and has to be logged.
- * @param bodyLimit bytes that the route takes
+ * Converts an error to a problem. Status 500 means that the error is unexpected and must be logged.
+ * @param bodyLimit the route's limit in bytes
  */
 export function toProblem(error: unknown, bodyLimit?: number): HttpProblem {
   if (error instanceof HttpProblem) return error;
@@ -27,7 +27,7 @@ export function toProblem(error: unknown, bodyLimit?: number): HttpProblem {
   return new HttpProblem(500, "internal", "internal error; see the gateway's log");
 }
 
-/** The node's Problem, its status and code kept. */
+/** Converts a node's Problem, keeping its status and code. */
 export function fromMesh(problem: Problem): HttpProblem {
   const isError = problem.httpStatus >= 400 && problem.httpStatus <= 599;
   const status = isError ? problem.httpStatus : 500;
@@ -70,7 +70,7 @@ function fromFramework(
     case "FST_ERR_BAD_URL":
       return new HttpProblem(400, "malformed_request", "the path is not valid percent-encoding");
     case "":
-      // Paths of files are refused with a status alone.
+      // Errors for static file paths have only a status.
       return statusCode !== undefined && statusCode >= 400 && statusCode < 500
         ? new HttpProblem(404, "unknown_route", "there is no such file")
         : undefined;
@@ -86,12 +86,12 @@ function tooLarge(bodyLimit: number | undefined): string {
   return `the body is too large${bound}; reduce it, or submit the tasks separately`;
 }
 
-// Answers what is no HTTP request that could reach a route: the connection alone is there, and it is
-// closed after the answer.
+// Responds to malformed HTTP that never reaches a route. Only the socket is available, and it is closed after
+// the response.
 
 /** For Fastify's `clientErrorHandler`. */
 export function respondToClientError(error: { readonly code?: string }, socket: Socket): void {
-  // A client that hung up, or one that is in the middle of an answer, hears nothing more.
+  // Send nothing if the client has disconnected or the socket is no longer writable.
   if (error.code === "ECONNRESET" || socket.destroyed || !socket.writable) {
     socket.destroy();
     return;

@@ -1,4 +1,4 @@
-// Checks a value from outside against a schema; what is wrong comes out as one problem naming fields.
+// Validates external input against a schema, and reports errors as one problem that names the fields.
 import type { FastifyRequest } from "fastify";
 import { z } from "zod";
 import { illFormedIn, WELL_FORMED_RULE } from "../../contract/input/text-rule.js";
@@ -62,13 +62,16 @@ function fieldErrors(issue: z.core.$ZodIssue): readonly FieldError[] {
   return [{ field: path.join("."), message }];
 }
 
-/** The last one of a field is the narrowest: that a number is no safe integer comes before its bound. */
+/**
+ * Keeps the last error of each field, which is the most specific: the safe-integer error precedes the range
+ * error.
+ */
 function onePerField(errors: readonly FieldError[]): readonly FieldError[] {
   const byField = new Map(errors.map((error) => [error.field, error]));
   return [...byField.values()].slice(0, MAX_LISTED_ERRORS);
 }
 
-// Says in plain words what a value from outside must be, where its schema has no words of its own.
+// Plain-language validation messages for schemas that define none of their own.
 
 const NOUNS: Readonly<Record<string, string>> = {
   string: "a string",
@@ -79,7 +82,7 @@ const NOUNS: Readonly<Record<string, string>> = {
   object: "a JSON object",
 };
 
-/** The message of an issue, to stand behind the name of its field; undefined: the schema's own. */
+/** The message for an issue, worded to follow the field name. Undefined uses the schema's own message. */
 export function fieldMessage(issue: z.core.$ZodRawIssue): string | undefined {
   switch (issue.code) {
     case "invalid_type": {
@@ -114,7 +117,7 @@ function bound(origin: string, limit: number, side: "at least" | "at most"): str
   }
 }
 
-/** What an object takes instead of a key that it does not know. */
+/** Lists the valid keys of an object, for an unknown-key error. */
 function knownKeys(schema: unknown): string {
   const keys = isObjectSchema(schema) ? Object.keys(schema.shape) : [];
   return keys.length === 0 ? "no fields are accepted here" : `valid fields are ${keys.join(", ")}`;
@@ -124,14 +127,13 @@ function isObjectSchema(schema: unknown): schema is { readonly shape: object } {
   return typeof schema === "object" && schema !== null && "shape" in schema;
 }
 
-// For calls that take nothing: what is given all the same is refused by its name, as a mistyped field
-// is elsewhere, and not passed over.
+// Calls without parameters reject any that are given by name, like a mistyped field, instead of ignoring them.
 
 const nothing = z.strictObject({});
 
-/** Of a call without a query string. @throws HttpProblem 422 */
+/** For calls without a query string. @throws HttpProblem 422 */
 export function takesNoQuery(request: FastifyRequest, _reply: unknown, done: () => void): void {
-  // Of nearly all: not worth a schema.
+  // Fast path: the query is almost always empty.
   const isEmpty = Object.keys(request.query ?? {}).length === 0;
   if (!isEmpty) validated(nothing, request.query);
   done();
@@ -151,7 +153,7 @@ export function rejectSubmissionQuery(
   takesNoQuery(request, reply, done);
 }
 
-/** Of a call with neither a query string nor a body. @throws HttpProblem 422 */
+/** For calls with neither a query string nor a body. @throws HttpProblem 422 */
 export function takesNothing(request: FastifyRequest, reply: unknown, done: () => void): void {
   validated(nothing, request.body ?? {});
   takesNoQuery(request, reply, done);
@@ -163,10 +165,10 @@ export function takesNoBody(request: FastifyRequest, _reply: unknown, done: () =
   done();
 }
 
-// Refuses a query that is no percent-encoded UTF-8: the parser would take `%ff` for these three
-// characters, and so for another text than was sent.
+// Rejects a query that is not percent-encoded UTF-8. The parser would read `%ff` as three literal characters,
+// which is not the text that was sent.
 
-/** For every request. @throws HttpProblem 422 naming the field */
+/** Runs on every request. @throws HttpProblem 422 naming the field */
 export function requireQueryText(request: FastifyRequest, _reply: unknown, done: () => void): void {
   const { url = "" } = request.raw;
   const start = url.indexOf("?");

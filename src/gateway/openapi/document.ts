@@ -187,7 +187,7 @@ function successesOf(call: DescribedCall, schemas: JsonSchemas): Record<string, 
   );
 }
 
-/** One response for each status: its codes are told in words and in the schema. */
+/** One response per status. Both its description and its schema list the codes. */
 function problemsOf(codes: readonly ErrorCode[], schemas: JsonSchemas): Record<string, object> {
   const statuses = new Set(codes.map((code) => ERRORS[code].status));
   return Object.fromEntries(

@@ -1,5 +1,5 @@
-// Every code that a problem of the gateway can have, with its status and when it comes. docs/reference/http-api.md has the
-// same ones, which a test holds.
+// Every error code of the gateway, with its status and cause. A test checks that docs/reference/http-api.md
+// lists the same codes.
 
 interface DescribedError {
   readonly status: number;
@@ -76,7 +76,7 @@ const OF_ALL: readonly ErrorCode[] = [
   "rate_limited",
   "internal",
 ];
-/** Of whatever is no GET: it may have a body. */
+/** For every method except GET, because those may have a body. */
 const OF_WRITES: readonly ErrorCode[] = [
   "read_only",
   "malformed_json",
@@ -94,7 +94,7 @@ const OF_THE_MESH: readonly ErrorCode[] = [
 ];
 const OF_CHANGES: readonly ErrorCode[] = ["key_reused", "outcome_unknown", "expired"];
 
-/** Every code that a call may end with, by status. */
+/** Every error code that a call can return, sorted by status. */
 export function errorsOf(
   method: string,
   {

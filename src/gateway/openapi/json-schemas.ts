@@ -1,24 +1,23 @@
 // Converts zod schemas to JSON Schemas, and builds examples from them.
 import { z } from "zod";
 
-// JSON Schemas of the zod schemas that check requests and describe answers.
 
 export type JsonSchema = z.core.JSONSchema.BaseSchema;
 
 const REFERENCE = "#/components/schemas/";
-/** Of schemas without a name: they are put where they are used. */
+/** ID prefix of unnamed schemas, which are inlined. */
 const UNNAMED = "unnamed:";
 
 export interface JsonSchemas {
-  /** Those with names. */
+  /** The named schemas. */
   readonly components: Readonly<Record<string, JsonSchema>>;
-  /** One of those that were given, or a reference to it where it has a name. */
+  /** Returns the JSON Schema of a registered schema, or a reference if it is named. */
   of(schema: z.ZodType): JsonSchema;
 }
 
 /**
- * @param named by the name that each gets in the document
- * @param others whatever else is to be had from `of`
+ * @param named keyed by their names in the document
+ * @param others the other schemas that `of` must support
  */
 export function jsonSchemas(
   named: Readonly<Record<string, z.ZodType>>,
@@ -47,14 +46,14 @@ export function jsonSchemas(
   };
 }
 
-/** The component that a reference names; undefined for what is none. */
+/** The name of the referenced component. Undefined if the schema is not a reference. */
 function referredName(schema: JsonSchema): string | undefined {
   return schema.$ref?.startsWith(REFERENCE) === true
     ? schema.$ref.slice(REFERENCE.length)
     : undefined;
 }
 
-/** Within a document a schema has no address of its own. */
+/** An embedded schema must not have its own `$schema` or `$id`. */
 function withoutAddress(schema: JsonSchema): JsonSchema {
   const rest = { ...schema };
   delete rest.$schema;
@@ -62,22 +61,22 @@ function withoutAddress(schema: JsonSchema): JsonSchema {
   return rest;
 }
 
-/** Takes out what says nothing to a reader. */
+/** Removes constraints that tell the reader nothing. */
 function tidy(schema: JsonSchema): void {
-  // Every whole number has them.
+  // Every integer has these limits.
   if (schema.minimum === Number.MIN_SAFE_INTEGER) delete schema.minimum;
   if (schema.maximum === Number.MAX_SAFE_INTEGER) delete schema.maximum;
-  // The format says it, or the text of a query stands for a number.
+  // The pattern is redundant with the format, or describes the query text of an integer.
   if (schema.format === "date-time" || schema.type === "integer") delete schema.pattern;
-  // A field that is refused with a reason of its own is as good as unknown.
+  // Omit fields that exist only to be rejected with a specific message.
   for (const [key, field] of Object.entries(schema.properties ?? {})) {
     if (typeof field === "object" && field.not !== undefined) delete schema.properties?.[key];
   }
 }
 
-// An example of what a schema describes: put together from the examples of its parts.
+// Builds an example for a schema from the examples of its parts.
 
-/** @param components what references name */
+/** @param components resolves references */
 export function exampleOf(
   schema: JsonSchema,
   components: Readonly<Record<string, JsonSchema>>,
@@ -92,7 +91,7 @@ export function exampleOf(
   if (schema.anyOf !== undefined) return inner(first as JsonSchema);
   if (first !== undefined) return first;
   if (schema.const !== undefined) return schema.const;
-  // More than one type is one that may be null.
+  // A list of types means that the value is nullable.
   if (Array.isArray(schema.type)) return null;
   switch (schema.type) {
     case "object": {

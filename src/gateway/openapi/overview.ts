@@ -1,4 +1,4 @@
-// GET /overview: the mesh at one moment, and what happened in it.
+// The response schema of GET /overview: a snapshot of the mesh and its recent events.
 import { z } from "zod";
 import type { Frame, Happening } from "../../contract/resources/overview.js";
 import { address, aNode, count, taskCounts } from "../../contract/resources/schemas.js";

@@ -1,5 +1,4 @@
-// Puts a frame together from what each node says of itself, what the leader says of all, and what this gateway
-// knows. Pure.
+// Builds a frame from each node's own report, the leader's view and the gateway's state. It is pure.
 import type { ActiveLinkRule } from "../../gen/mesh/v1/chaos_service.js";
 import { WORKER } from "../../contract/resources/cluster.js";
 import { NodeRole, type Worker, WorkerState } from "../../gen/mesh/v1/cluster_service.js";
@@ -19,14 +18,14 @@ import type {
 } from "../../contract/resources/overview.js";
 import type { Surveyed } from "./survey.js";
 
-/** One node as it is followed. */
+/** The gateway's view of one node. */
 export interface FollowedNode {
   readonly id: string;
   readonly address: string;
-  /** Undefined where it was never heard. */
+  /** Undefined if the node has never reported. */
   readonly standing: NodeStanding | undefined;
   readonly silentForMs: number | undefined;
-  /** What was done to its process through this gateway. */
+  /** The process fault injected through this gateway, if any. */
   readonly held: HeldState | undefined;
 }
 
@@ -34,10 +33,10 @@ export interface FrameParts {
   readonly atMs: number;
   readonly nodes: readonly FollowedNode[];
   readonly survey: Surveyed;
-  /** The newest answers, where those of `survey` are missing. */
+  /** The latest successful responses, used if those in `survey` are missing. */
   readonly known: Surveyed;
   readonly rates: Rates;
-  /** As this gateway has them. */
+  /** This gateway's link rules. */
   readonly rules: readonly ActiveLinkRule[];
   readonly registryError: string | undefined;
   readonly certificateTrouble: string | undefined;
@@ -61,7 +60,7 @@ const STATES: Readonly<Partial<Record<WorkerState, NodeState>>> = {
   [WorkerState.LOST]: "lost",
 };
 
-/** n2 comes before n10. */
+/** Sorts n2 before n10. */
 const BY_NAME = new Intl.Collator("en", { numeric: true });
 const NO_LOG = { first: 0, last: 0, durable: 0, commit: 0, applied: 0, snapshot: 0 };
 
@@ -77,7 +76,7 @@ export function buildFrame(parts: FrameParts): FrameContent {
     .filter((node) => node.silentForMs === undefined || isListed(node.id))
     .sort((a, b) => BY_NAME.compare(a.id, b.id));
   const { term, leaderId } = leadershipOf(shown);
-  // Who leads the nodes say at once; the survey is a moment old.
+  // Take the leader from the nodes' live reports, because the survey is slightly older.
   const surveyed = survey.cluster && { ...survey.cluster, leaderId: leaderId ?? "" };
   const { status, findings } = judge({
     cluster: surveyed,
@@ -120,8 +119,8 @@ export function buildFrame(parts: FrameParts): FrameContent {
 }
 
 /**
- * By the newest term that any of those who are heard knows; an older leader only believes to lead. Where none is
- * heard, the term is the last that was.
+ * Uses the highest term among the reporting nodes, because a leader of an older term is stale. If no node is
+ * reporting, the term is the last one known.
  */
 export function leadershipOf(
   nodes: readonly Pick<FollowedNode, "standing" | "silentForMs">[],
@@ -164,7 +163,7 @@ function nodeOf(
   return {
     id,
     address,
-    // Of one that is silent others tell whether it leads; no more is known.
+    // For a silent node, only the other nodes' reports show whether it is the leader.
     role: silentForMs === undefined ? role : leads ? "leader" : "unknown",
     state: held ?? (silentForMs === undefined ? (state ?? "active") : "silent"),
     silentForMs: silentForMs ?? null,
@@ -184,7 +183,7 @@ function nodeOf(
   };
 }
 
-/** Every way between two voters, every other one that a node keeps, and all that are impaired. */
+/** Both directions between all voters, the other links that nodes report, and all impaired links. */
 function linksOf({ rules, known }: FrameParts, nodes: readonly FollowedNode[]): FrameLink[] {
   const links = new Map<string, FrameLink>();
   const put = (link: FrameLink): void => void links.set(`${link.from} ${link.to}`, link);

@@ -1,5 +1,5 @@
-// What happened between two frames that no node tells of itself: who fell silent, who is to leave, how Redis
-// and the mesh are. Pure.
+// Compares two frames to find events that no node reports itself: silent or draining nodes, and changes in
+// Redis or health. It is pure.
 import type { Frame, FrameContent, FrameNode } from "../../contract/resources/overview.js";
 
 export type Finding =
@@ -11,10 +11,10 @@ export type Finding =
   | {
       readonly kind: "health";
       readonly status: Frame["health"]["status"];
-      /** The first one; undefined where it is healthy. */
+      /** The first reason. Undefined if the mesh is healthy. */
       readonly reason: string | undefined;
     }
-  /** Done to its process on purpose. */
+  /** An injected process fault. */
   | { readonly kind: "frozen" | "thawed" | "killed"; readonly id: string };
 
 export function differences(before: FrameContent, now: FrameContent): readonly Finding[] {
@@ -29,7 +29,7 @@ export function differences(before: FrameContent, now: FrameContent): readonly F
 function ofNode(before: FrameNode, now: FrameNode): Finding[] {
   const { id, pid, state } = now;
   const found: Finding[] = [];
-  // One that was never heard has not fallen silent.
+  // A node that has never reported cannot have gone silent.
   if (before.pid === null) return [];
   const isHeld = state === "frozen" || state === "stopped";
   if (state !== before.state) {

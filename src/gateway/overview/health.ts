@@ -1,4 +1,4 @@
-// The health of the mesh, from what its nodes answer. A pure function of those answers.
+// Computes the mesh's health as a pure function of the nodes' responses.
 import {
   type GetClusterResponse,
   type ListWorkersResponse,
@@ -10,17 +10,17 @@ import { COUNTS, LEADER, REDIS } from "../../contract/resources/cluster.js";
 import type { HealthReport, HealthStatus } from "../../contract/resources/overview.js";
 
 export interface HealthInput {
-  /** Undefined where no node answered. */
+  /** Undefined if no node responded. */
   readonly cluster: GetClusterResponse | undefined;
-  /** Undefined where no leader answered. */
+  /** Undefined if no leader responded. */
   readonly leader: ListWorkersResponse | undefined;
-  /** Why the gateway itself does not reach Redis, for discovery; undefined where it does. */
+  /** Why the gateway cannot reach Redis for discovery. Undefined if it can. */
   readonly registryError: string | undefined;
-  /** What is wrong with the gateway's own certificate, or soon will be. */
+  /** A current or upcoming problem with the gateway's certificate. */
   readonly certificateTrouble?: string | undefined;
 }
 
-/** What is wrong, in words, and as a code that stays the same. */
+/** A problem, with a stable code and a message. */
 export interface HealthFinding {
   readonly code:
     | "no-node"
@@ -40,11 +40,13 @@ export interface HealthFinding {
 
 export interface Judgement {
   readonly status: HealthStatus;
-  /** The gravest first. */
+  /** Most severe first. */
   readonly findings: readonly HealthFinding[];
 }
 
-/** Unhealthy: nothing can be submitted. Degraded: something is missing, and work goes on. */
+/**
+ * Unhealthy means that tasks cannot be submitted. Degraded means that something is wrong but work continues.
+ */
 export function judge(input: HealthInput): Judgement {
   const { cluster, leader, registryError, certificateTrouble } = input;
   const fatal: HealthFinding[] = [];
@@ -98,7 +100,7 @@ export function judge(input: HealthInput): Judgement {
   return { status, findings: [...fatal, ...minor] };
 }
 
-/** The answer of `GET /health`. */
+/** The response of `GET /health`. */
 export function healthReport(input: HealthInput): HealthReport {
   const { cluster, leader, registryError } = input;
   const { status, findings } = judge(input);

@@ -1,5 +1,5 @@
-// Follows what one node tells of itself, for as long as the node is known: where the stream breaks it is taken
-// up again behind the last happening.
+// Follows one node's status stream for as long as the node is known. If the stream breaks, it resumes after the
+// last event.
 import { setTimeout as pause } from "node:timers/promises";
 import { type ClientPool, isConnected } from "../../rpc/transport/client-pool.js";
 import type {
@@ -10,13 +10,13 @@ import type {
 import { messagesOf } from "../../rpc/calls/responses.js";
 import { CONNECT_MS } from "../../rpc/calls/fixed-limits.js";
 
-/** Wait before a node is tried again. */
+/** Delay before reconnecting. */
 const RETRY_MS = 500;
-/** A node tells at least once a second that it lives. */
+/** A node sends a heartbeat at least once a second. */
 const SILENT_AFTER_MS = 2_500;
-/** Clocks that differ by less are taken as the same: the way takes some of it. */
+/** A smaller clock offset is ignored, because it includes network latency. */
 const SAME_CLOCK_MS = 20;
-/** A difference that has changed by more: one of the clocks was set, or a process stood still. */
+/** A larger change in the offset means that a clock was adjusted or a process stalled. */
 const CLOCK_SET_MS = 5_000;
 
 export interface ReceivedEvent {
@@ -30,22 +30,22 @@ export interface NodeFollowerOptions {
   readonly id: string;
   readonly address: string;
   readonly pool: ClientPool;
-  /** Told of each answer with news, and what happened since the one before. */
+  /** Called for each status update, with the events since the previous one. */
   readonly onHeard: (happenings: readonly ReceivedEvent[]) => void;
 }
 
 export class NodeFollower {
   readonly #options: NodeFollowerOptions;
   readonly #stopping = new AbortController();
-  /** As it said last. */
+  /** The node's latest status. */
   standing: NodeStanding | undefined;
-  /** Of the node whose standing it is. */
+  /** Identifies the node process that sent `standing`. */
   process = 0;
   #sequence = 0;
   /** Monotonic. */
   #heardAtMs = performance.now();
   #isConnected = true;
-  /** How far this clock is ahead of the node's, at most: the way is in it. */
+  /** An upper bound on how far this clock is ahead of the node's, because it includes latency. */
   #aheadMs = Number.POSITIVE_INFINITY;
 
   constructor(options: NodeFollowerOptions) {
@@ -57,7 +57,7 @@ export class NodeFollower {
     return this.#options.address;
   }
 
-  /** For how long the node is not heard; undefined where it is. */
+  /** How long the node has been silent. Undefined while it is reporting. */
   silentForMs(): number | undefined {
     const silentMs = performance.now() - this.#heardAtMs;
     return this.#isConnected && silentMs < SILENT_AFTER_MS ? undefined : Math.round(silentMs);
@@ -101,7 +101,7 @@ export class NodeFollower {
     this.#isConnected = true;
     const aheadMs = Date.now() - nowMs;
     const isNew = process !== this.process;
-    // It counts from the beginning.
+    // A new process restarts its sequence numbers.
     if (isNew) this.#sequence = 0;
     const isSet = isNew || Math.abs(aheadMs - this.#aheadMs) > CLOCK_SET_MS;
     this.#aheadMs = isSet ? aheadMs : Math.min(this.#aheadMs, aheadMs);

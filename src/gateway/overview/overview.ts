@@ -1,5 +1,5 @@
-// The mesh summed up: follows every node, asks the leader, and tells frames and happenings in one order. Goes on
-// all the time, so that the last ten minutes are there when somebody looks.
+// Builds the mesh overview. It follows every node, polls the leader, and merges frames and events into one
+// timeline. It runs continuously, so that the last ten minutes are always available.
 import type { NodeStanding } from "../../gen/mesh/v1/node_watch.js";
 import { MAX_PEERS } from "../../rpc/calls/fixed-limits.js";
 import { wireActiveRule } from "../../rpc/links/link-rule-codec.js";
@@ -15,25 +15,25 @@ import { findingTelling } from "./sentences.js";
 import { Survey, type Surveyed } from "./survey.js";
 import { Timeline, Unsettled } from "./timeline.js";
 
-/** Time between two frames, at least. */
+/** Minimum interval between frames. */
 const FRAMES_APART_MS = 250;
-/** How often is looked for what nobody tells, such as a node's silence. */
+/** Polling interval for changes that no node reports, such as a node going silent. */
 const LOOK_MS = 1_000;
-/** A frame comes at least so often, as a sign of life. */
+/** Maximum interval between frames, so that they double as heartbeats. */
 const LIFE_SIGN_MS = 5_000;
 
 export interface OverviewOptions {
   readonly mesh: Pick<Mesh, "cluster" | "workers"> & { nodes(): ReadonlyMap<string, string> };
   readonly directory: Registry;
-  /** Of the connections to the nodes, past the bound on their number. */
+  /** Options for the connections to the nodes, except the limit on their number. */
   readonly connections: Omit<ClientPoolOptions, "maxPeers">;
-  /** Where links may be impaired on purpose. */
+  /** Set if link fault injection is enabled. */
   readonly table: LinkTable | undefined;
-  /** Where processes of nodes may be frozen and killed on purpose. */
+  /** Set if node processes can be frozen and killed. */
   readonly processes?: Pick<ProcessControl, "held" | "onHeld"> | undefined;
-  /** Whether this gateway only shows. Default: false. */
+  /** Whether this gateway is read-only. Default: false. */
   readonly readOnly?: boolean;
-  /** What is wrong with the certificate of the gateway, or soon will be. */
+  /** Returns a current or upcoming problem with the gateway's certificate. */
   readonly certificateTrouble?: (() => string | undefined) | undefined;
 }
 
@@ -45,7 +45,7 @@ export class Overview {
   readonly #survey: Survey;
   readonly #rates = new TaskRates();
   readonly #unsettled = new Unsettled();
-  /** Since when processes are frozen or down on purpose, or no longer are, milliseconds since the epoch. */
+  /** When each process was frozen, killed or released, in milliseconds since the epoch. */
   readonly #heldChangesAtMs = new Map<string, number>();
   #last: FrameContent | undefined;
   #toldNews = "";
@@ -60,12 +60,12 @@ export class Overview {
     options.processes?.onHeld(() => this.#heldChanged());
   }
 
-  /** Begins to follow the nodes that are known, and those that become known. */
+  /** Starts following current and future nodes. */
   start(): void {
     this.#timer ??= setInterval(() => this.#look(), LOOK_MS);
   }
 
-  /** Follows nobody any more; what is remembered stays. */
+  /** Stops following nodes. The timeline is kept. */
   stop(): void {
     clearInterval(this.#timer);
     clearTimeout(this.#soon);
@@ -75,7 +75,7 @@ export class Overview {
     this.#pool.close();
   }
 
-  /** The frame that shows it is a moment later, and others may have acted on it by then. */
+  /** Records the time of the change, because other nodes may react before the next frame shows it. */
   #heldChanged(): void {
     const shown = new Map(this.#last?.nodes.map(({ id, state }) => [id, state]));
     const atMs = Date.now();
@@ -88,7 +88,7 @@ export class Overview {
     this.#lookSoon();
   }
 
-  /** There is news: what comes within the next moment shares its frame. */
+  /** Schedules a frame. Updates that arrive in the meantime share it. */
   #lookSoon(): void {
     if (this.#timer === undefined) return;
     this.#soon ??= setTimeout(() => this.#look(), FRAMES_APART_MS);
@@ -132,7 +132,7 @@ export class Overview {
     });
   }
 
-  /** Tells a frame where it has news or is due, and what it shows that no node tells. */
+  /** Publishes the frame if it has changed or is due, and queues the events derived from it. */
   #tell(frame: FrameContent): void {
     for (const finding of this.#last === undefined ? [] : differences(this.#last, frame)) {
       this.#unsettled.add(happeningOf(finding, frame, this.#heldChangesAtMs));
@@ -177,9 +177,9 @@ function happeningOf(
   return { atMs, nodeId, term, ...findingTelling(finding) };
 }
 
-// What makes one frame worth telling after another, and worth remembering.
+// Decides whether a frame is worth publishing, and whether it is worth retaining.
 
-/** They change by themselves as time goes by. */
+/** Fields that change with the passage of time alone. */
 const TIMES: ReadonlySet<string> = new Set([
   "atMs",
   "silentForMs",
@@ -190,12 +190,12 @@ const TIMES: ReadonlySet<string> = new Set([
   "healsInMs",
 ]);
 
-/** Differs where there is anything new but times. */
+/** A fingerprint that changes with anything except those time fields. */
 function newsOf(frame: FrameContent): string {
   return JSON.stringify(frame, (key, value: unknown) => (TIMES.has(key) ? undefined : value));
 }
 
-/** Differs where the picture does: roles, states and links, and not figures alone. */
+/** A fingerprint that changes with roles, states and links, but not with counters. */
 function shapeOf({ term, leaderId, nodes, links, health, redis }: FrameContent): string {
   const drawn = nodes.map(({ id, role, state }) => `${id} ${role} ${state}`);
   const ways = links.map(({ from, to, state, impaired }) => {
@@ -204,9 +204,9 @@ function shapeOf({ term, leaderId, nodes, links, health, redis }: FrameContent):
   return [term, leaderId, health.status, redis.connected, ...drawn, ...ways].join("\n");
 }
 
-// Tasks and entries a second, as differences of what the leader has counted.
+// Computes task and entry rates from the leader's counters.
 
-/** What a rate is taken over, at least: less would jump. */
+/** Minimum window of a rate. A shorter one would be noisy. */
 const WINDOW_MS = 1_000;
 const NONE: Rates = {
   submittedPerSecond: 0,
@@ -218,7 +218,7 @@ const NONE: Rates = {
 
 interface Sample {
   readonly atMs: number;
-  /** Process that counted. */
+  /** The process that reported the counters. */
   readonly process: number;
   readonly counted: readonly [number, number, number, number, number];
 }
@@ -228,8 +228,8 @@ export class TaskRates {
   #rates = NONE;
 
   /**
-   * The rates with what the leader has counted by now; those before where there is none.
-   * @param process that of the node: another one has counted from another beginning
+   * Updates the rates from the leader's counters. Returns the previous rates if there is no leader.
+   * @param process the leader's process; counters of different processes are not comparable
    * @param atMs monotonic
    */
   after(standing: NodeStanding | undefined, process: number, atMs: number): Rates {

@@ -1,5 +1,5 @@
-// Every sentence that the overview says of what happened, with the page and the section of Ongaro's
-// dissertation that explain it. No other file holds any.
+// The text of every overview event, with the concept page and the section of Ongaro's dissertation that explain
+// it.
 import type { LinkRule } from "../../gen/mesh/v1/chaos_service.js";
 import {
   MemberChange,
@@ -10,7 +10,7 @@ import {
 import type { Finding } from "./differences.js";
 import type { Telling } from "../../contract/resources/overview.js";
 
-/** What a node told of itself, in words; undefined for what a later version tells. */
+/** Describes an event that a node reported. Undefined for a kind from a newer version. */
 export function nodeTelling(
   nodeId: string,
   { term, kind }: Pick<NodeHappening, "term" | "kind">,
@@ -80,7 +80,7 @@ export function nodeTelling(
   }
 }
 
-/** A rule for a link that was set, or taken away. */
+/** Describes a link rule that was set or removed. */
 export function linkTelling(rule: LinkRule, isBoth = false): Telling {
   const { from, to, cut, delayMs, jitterMs, loss, duplicate, bandwidthBytesPerSecond } = rule;
   const parts = [
@@ -107,7 +107,7 @@ export function linkTelling(rule: LinkRule, isBoth = false): Telling {
   };
 }
 
-/** What the gateway itself found when it compared two moments. */
+/** Describes a change that the gateway found by comparing two frames. */
 export function findingTelling(finding: Finding): Telling {
   switch (finding.kind) {
     case "silent": {

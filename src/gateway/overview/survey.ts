@@ -1,24 +1,25 @@
-// What only the leader and Redis know of the mesh: asked for when something may have changed, and now and then.
+// Polls for the state that only the leader and Redis know. It polls periodically, and more often if something
+// may have changed.
 import type { GetClusterResponse, ListWorkersResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { Mesh } from "../mesh.js";
 import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
 
-/** Time between two surveys while the mesh is at work. */
+/** Interval between surveys while the mesh is busy. */
 const BUSY_MS = 1_000;
-/** And while it rests. */
+/** Interval between surveys while the mesh is idle. */
 const IDLE_MS = 5_000;
 
 export interface Surveyed {
-  /** Undefined where no node answered. */
+  /** Undefined if no node responded. */
   readonly cluster: GetClusterResponse | undefined;
-  /** Undefined where no leader answered. */
+  /** Undefined if no leader responded. */
   readonly leader: ListWorkersResponse | undefined;
 }
 
 export class Survey {
   readonly #mesh: Pick<Mesh, "cluster" | "workers">;
   #latest: Surveyed | undefined;
-  /** What is known of the members and their work while nobody tells. */
+  /** The last successful responses, kept for when no node responds. */
   #lastCluster: GetClusterResponse | undefined;
   #lastLeader: ListWorkersResponse | undefined;
   #begunAtMs = Number.NEGATIVE_INFINITY;
@@ -29,19 +30,19 @@ export class Survey {
     this.#mesh = mesh;
   }
 
-  /** Undefined before the first one is done. */
+  /** Undefined until the first survey finishes. */
   get latest(): Surveyed | undefined {
     return this.#latest;
   }
 
-  /** The newest answers that there were, however old. */
+  /** The last successful responses, however old. */
   get known(): Surveyed {
     return { cluster: this.#lastCluster, leader: this.#lastLeader };
   }
 
   /**
-   * Begins one where it is due.
-   * @param sign differs from that of the last one where something may have changed
+   * Starts a survey if one is due.
+   * @param sign differs from the previous call's if something may have changed
    */
   maybeBegin(sign: string): void {
     const passedMs = performance.now() - this.#begunAtMs;

@@ -1,5 +1,5 @@
-// The last ten minutes of frames and happenings, in one order, with ids from which a client can go on. Each is
-// laid out once, however many read it.
+// Keeps the last ten minutes of frames and events in one sequence, with IDs from which a client can resume.
+// Each is serialized once, however many clients read it.
 import type { LinkRule } from "../../gen/mesh/v1/chaos_service.js";
 import type {
   Frame,
@@ -12,27 +12,27 @@ import { linkTelling, nodeTelling } from "./sentences.js";
 
 const KEPT_MS = 600_000;
 const MAX_NODE_EVENTS = 2_000;
-/** Frames that differ in figures alone are remembered this far apart; live, each is told. */
+/** Frames that differ only in counters are retained this far apart. Live clients get all of them. */
 const FRAMES_APART_MS = 2_000;
 const MAX_FRAMES = 1_000;
-/** Text that a reader is given at a time: what it has not read is held for it alone. */
+/** Maximum text per write, because unread text is buffered separately for each reader. */
 const MAX_TEXT = 65_536;
-/** Ids of what the overview tells. */
+/** The format of overview IDs. */
 export const OVERVIEW_ID = /^([0-9a-z]{1,12})-(\d{1,15})$/;
 
 type Entry = {
   readonly number: number;
   readonly atMs: number;
-  /** As server-sent event. */
+  /** The serialized server-sent event. */
   readonly text: string;
 } & (
   | { readonly kind: "happening"; readonly happening: Happening }
-  /** `shape` is what of a frame is worth a memory of its own. */
+  /** A frame is always retained if its `shape` differs from the previous one's. */
   | { readonly kind: "frame"; readonly shape: string }
 );
 
 export class Timeline {
-  /** Tells the ids of this process from those of another gateway. */
+  /** Distinguishes this process's IDs from those of other gateways. */
   readonly #epoch = Date.now().toString(36);
   readonly #readers = new Set<() => void>();
   #entries: Entry[] = [];
@@ -40,12 +40,12 @@ export class Timeline {
   #happenings = 0;
   #frame: Frame | undefined;
 
-  /** The newest one; undefined before there is any. */
+  /** The latest frame. Undefined before the first. */
   get frame(): Frame | undefined {
     return this.#frame;
   }
 
-  /** Adds a frame, its id left to this. */
+  /** Adds a frame and assigns its ID. */
   addFrame(content: FrameContent, shape: string): void {
     const { number, id } = this.#next();
     const frame = { id, ...content };
@@ -55,14 +55,14 @@ export class Timeline {
       beforeLast === undefined ||
       last.shape !== beforeLast.shape ||
       last.shape !== shape ||
-      // Far before it where the clock was set.
+      // The difference is negative if the clock was set back.
       Math.abs(last.atMs - beforeLast.atMs) >= FRAMES_APART_MS;
     if (!isKept) this.#entries.splice(this.#entries.lastIndexOf(last), 1);
     this.#frame = frame;
     this.#add({ kind: "frame", number, atMs: frame.atMs, shape, text: eventText("frame", frame) });
   }
 
-  /** Adds a happening, its id left to this. */
+  /** Adds an event and assigns its ID. */
   addEvent(content: EventContent): void {
     const { number, id } = this.#next();
     const happening = { id, ...content };
@@ -71,7 +71,7 @@ export class Timeline {
     this.#add({ kind: "happening", number, atMs: happening.atMs, happening, text });
   }
 
-  /** What is remembered of what happened after an id, or of all. */
+  /** The retained events after `id`, or all of them. */
   happeningsAfter(id: string | undefined): readonly Happening[] {
     const after = this.#numberOf(id);
     return this.#entries.flatMap((entry) =>
@@ -80,8 +80,8 @@ export class Timeline {
   }
 
   /**
-   * Events as text: what is remembered after an id, or all of it, and then each as it comes. Who reads slowly
-   * misses frames that newer ones have replaced.
+   * Yields serialized events: first those retained after `id`, or all, and then live ones. A slow reader misses
+   * frames that newer ones have replaced.
    */
   async *follow(id: string | undefined, signal: AbortSignal): AsyncIterable<string> {
     let after = this.#numberOf(id);
@@ -102,7 +102,7 @@ export class Timeline {
     return { number: this.#number, id: `${this.#epoch}-${this.#number}` };
   }
 
-  /** That of another gateway, or of one before this, says nothing here. */
+  /** An ID from another gateway or an earlier process counts as 0. */
   #numberOf(id: string | undefined): number {
     const [, epoch, number] = OVERVIEW_ID.exec(id ?? "") ?? [];
     return epoch === this.#epoch ? Number(number) : 0;
@@ -160,15 +160,15 @@ function eventText(kind: "frame" | "happening", content: Frame | Happening): str
   return `id: ${content.id}\nevent: ${kind}\ndata: ${JSON.stringify(content)}\n\n`;
 }
 
-// What happened at several nodes, held back until it can be put in order: each node tells a moment later.
+// Buffers events from several nodes until they can be ordered, because each node reports with a delay.
 
-/** By then every node that is heard has told what happened before. */
+/** By then, every connected node has reported its earlier events. */
 const SETTLE_MS = 600;
 
 interface Waiting {
   readonly heardAtMs: number;
   readonly content: EventContent;
-  /** Of a link that was impaired or healed. */
+  /** Set if a link was impaired or healed. */
   readonly rule: LinkRule | undefined;
 }
 
@@ -179,7 +179,7 @@ export class Unsettled {
     return this.#waiting.length === 0;
   }
 
-  /** Takes in what a node told of itself. */
+  /** Adds an event that a node reported. */
   hear({ nodeId, happening, atMs }: ReceivedEvent): void {
     const { term, kind } = happening;
     const telling = nodeTelling(nodeId, happening);
@@ -188,12 +188,12 @@ export class Unsettled {
     this.#add({ atMs, nodeId: rule === undefined ? nodeId : null, term, ...telling }, rule);
   }
 
-  /** Takes in what is known here. */
+  /** Adds an event that the gateway detected. */
   add(content: EventContent): void {
     this.#add(content, undefined);
   }
 
-  /** What can be told now, in order: nothing that happened before it is still to come. */
+  /** Removes and returns, in order, the events that no earlier event can still precede. */
   take(nowMs = performance.now()): readonly EventContent[] {
     const settled = this.#waiting.filter(({ heardAtMs }) => heardAtMs <= nowMs - SETTLE_MS);
     if (settled.length === 0) return [];
@@ -209,7 +209,7 @@ export class Unsettled {
   }
 }
 
-/** Where the same was done to both ways of a link, it is told once. */
+/** Merges identical changes to both directions of a link into one event. */
 function joinedLinks(all: readonly Waiting[]): readonly Waiting[] {
   const joined = new Set<Waiting>();
   return all.flatMap((one) => {

@@ -1,5 +1,5 @@
-// /chaos: links impaired, and processes of nodes frozen and killed, on purpose, where the configuration
-// allows it.
+// /chaos: fault injection. It impairs links and freezes or kills node processes, if the configuration allows
+// it.
 import { setTimeout as pause } from "node:timers/promises";
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
@@ -35,7 +35,7 @@ import {
 import type { RouteContext } from "./context.js";
 import { routeOf, type Section } from "./endpoint.js";
 
-// What the calls of /chaos/links take.
+// The request schemas of /chaos/links.
 
 const peer = z.string().regex(PEER_NAME, 'must be the id of a node, "gateway" or "redis"');
 const share = z.number().min(0).max(1).default(0);
@@ -66,7 +66,7 @@ const processBody = z
     error: "applies only to freeze and kill",
   });
 
-/** @throws HttpProblem 422 naming every field at fault */
+/** @throws HttpProblem 422 naming every invalid field */
 function processActionFrom(body: unknown): {
   readonly action: ProcessAction;
   readonly forMs: number;
@@ -76,10 +76,10 @@ function processActionFrom(body: unknown): {
 
 const flag = z.enum(["true", "false"]).transform((text) => text === "true");
 
-/** The query of DELETE /chaos/links, where it is for one link. */
+/** The query of DELETE /chaos/links for a single link. */
 const pairQuery = z.strictObject({ from: peer, to: peer, both: flag.default(false) });
 
-/** @throws HttpProblem 422 naming every field at fault */
+/** @throws HttpProblem 422 naming every invalid field */
 function linkRuleFrom(body: unknown): { readonly rule: LinkRule; readonly both: boolean } {
   const { both, loss, duplicate, bandwidthBytesPerSecond, ...same } = validated(linkBody, body);
   const rule = {
@@ -98,15 +98,15 @@ function linkRuleFrom(body: unknown): { readonly rule: LinkRule; readonly both: 
 }
 
 /**
- * The links that a query names; undefined for all.
- * @throws HttpProblem 422 naming every field at fault
+ * The links that a query selects. Undefined means all.
+ * @throws HttpProblem 422 naming every invalid field
  */
 function linkPairFrom(query: unknown): LinkPair | undefined {
   const isEmpty = typeof query === "object" && query !== null && Object.keys(query).length === 0;
   return isEmpty ? undefined : validated(pairQuery, query);
 }
 
-/** How long nodes are waited for that were frozen or killed. */
+/** How long to wait for released nodes to respond. */
 const RELEASED_RESPONSE_MS = 5_000;
 const RELEASED_RETRY_MS = 250;
 
@@ -149,7 +149,7 @@ export const chaosSection = {
           return reached(
             await set().catch(async (error: unknown) => {
               if (!(error instanceof UnknownPeer)) throw error;
-              // A gateway that was just started learns of the members from their leader.
+              // A gateway that has just started must first learn the members from the leader.
               await context.mesh.cluster("short");
               return set();
             }),
@@ -200,7 +200,8 @@ export const chaosSection = {
         const links = requireChaos(context);
         const { processes } = context;
         const releasing = processes && rejectedAsProblem(processes.releaseAll(), "any node");
-        // First: a node that stands still could not be told of its links. They heal in any case.
+        // Release first, because a frozen node cannot receive the heal request. Links are healed even if this
+        // fails.
         const released = (await releasing?.catch(() => undefined)) ?? [];
         const healed = reached(await healedWith(released, links));
         await releasing;
@@ -236,7 +237,7 @@ function requireChaos({ chaos }: RouteContext): LinkControl {
   return chaos;
 }
 
-/** Heals every link; nodes that went on a moment ago are waited for, as they still have their rules. */
+/** Heals every link. It waits for nodes that were just released, because they still have their rules. */
 async function healedWith(released: readonly string[], links: LinkControl): Promise<LinkReach> {
   const untilMs = performance.now() + RELEASED_RESPONSE_MS;
   for (;;) {
@@ -247,7 +248,7 @@ async function healedWith(released: readonly string[], links: LinkControl): Prom
   }
 }
 
-/** Done at some end at least, and where. */
+/** Returns the peers that applied the change, and throws if none did. */
 function reached({ at, unreachable, refused }: LinkReach): Record<string, unknown> {
   if (at.length > 0) return { at, unreachable };
   if (refused !== undefined) throw new MeshRefusal(refused);

@@ -1,4 +1,4 @@
-// What every route file gets: the mesh, the configuration, and the signal of the gateway's stop.
+// The context of every route: the mesh, the configuration and the gateway's stop signal.
 import type { FastifyReply, FastifyRequest } from "fastify";
 import type { ProcessAccess } from "../../security/access/process-access.js";
 import type { LinkControl } from "../../rpc/links/link-control.js";
@@ -11,40 +11,40 @@ import { HttpProblem } from "../http/problem.js";
 import type { ProcessControl } from "../process-control.js";
 
 export interface RouteContext {
-  /** For what the gateway itself has to know. */
+  /** For the gateway's own calls. */
   readonly mesh: Mesh;
-  /** For what the caller of a request asks. */
+  /** For calls on behalf of a request's caller. */
   readonly meshOf: (request: FastifyRequest) => CallerMesh;
   readonly config: Pick<Config, "mesh" | "tls" | "access" | "gateway" | "limits" | "retries">;
   readonly directory: Registry;
   readonly stopping: AbortSignal;
   readonly overview: Pick<Overview, "timeline">;
-  /** Where links may be impaired on purpose. */
+  /** Set if link fault injection is enabled. */
   readonly chaos?: LinkControl | undefined;
   /** Default: HTTP, and no TLS to the nodes. */
   readonly certificates?: GatewayCertificates | undefined;
-  /** Default: nobody is asked for a token, and all may call as often as they like. */
+  /** Default: no tokens and no rate limit. */
   readonly access?: Pick<ProcessAccess, "tokens" | "rates" | "audit" | "trouble"> | undefined;
-  /** Where processes of nodes may be frozen and killed on purpose. */
+  /** Set if node processes can be frozen and killed. */
   readonly processes?: ProcessControl | undefined;
 }
 
 export const JSON_CONTENT_TYPE = "application/json; charset=utf-8";
 
-/** Sends JSON text as it is. */
+/** Sends already serialized JSON. */
 export function sendJson(reply: FastifyReply, text: string): FastifyReply {
   return reply.header("content-type", JSON_CONTENT_TYPE).send(text);
 }
 
 const ULID = /^[0-7][0-9A-HJKMNP-TV-Z]{25}$/;
 
-/** An id that some task may have. Throws HttpProblem 404: what is no id is no task's. */
+/** Validates a task ID. Throws HttpProblem 404 if it is malformed, because no task can have it. */
 export function taskIdFrom(id: string): string {
   if (!ULID.test(id)) throw new HttpProblem(404, "not_found", "there is no task with this id");
   return id;
 }
 
-/** True for a refusal that says nothing of the request, only that the mesh could not take it. */
+/** Whether the error means that the mesh was unavailable, rather than that the request was invalid. */
 export function isUnavailable(error: unknown): error is MeshRefusal {
   return error instanceof MeshRefusal && error.problem.httpStatus === 503;
 }

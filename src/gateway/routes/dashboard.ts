@@ -1,5 +1,5 @@
-// GET /: the dashboard for a browser; for whoever looks with curl, which calls there are. The dashboard's files
-// are as `npm start` has built them from src/dashboard.
+// GET /: serves the dashboard to browsers, and the list of calls to other clients. `npm start` builds the
+// dashboard's files from src/dashboard.
 import { fileURLToPath } from "node:url";
 import fastifyStatic from "@fastify/static";
 import type { FastifyInstance } from "fastify";
@@ -7,10 +7,12 @@ import type { MethodTable } from "../http/method-table.js";
 import { z } from "zod";
 import { routeOf, type Section } from "./endpoint.js";
 
-/** From src and from dist alike. */
+/** The path is the same from src and from dist. */
 const BUILT = fileURLToPath(new URL("../../../dist/dashboard", import.meta.url));
 
-/** The page loads its own files and calls its own gateway: no script or style that stands in a page, no other address. */
+/**
+ * The page may load only its own files and call only its own gateway. Inline scripts and styles are forbidden.
+ */
 const POLICY = [
   "default-src 'none'",
   "script-src 'self'",
@@ -57,12 +59,12 @@ export const referenceSection = {
   },
 } satisfies Section;
 
-/** Adds `GET /`, and `/assets/…`: their names change with what is in them, so that browsers keep them for good. */
+/** Adds `GET /` and `/assets/…`. Asset names include a content hash, so browsers can cache them permanently. */
 export function dashboardRoutes(app: FastifyInstance, methods: MethodTable): void {
   app.register(fastifyStatic, {
     root: `${BUILT}/assets`,
     prefix: "/assets/",
-    // Compressed at the build.
+    // Compressed at build time.
     preCompressed: true,
     index: false,
     maxAge: "365d",
@@ -72,7 +74,7 @@ export function dashboardRoutes(app: FastifyInstance, methods: MethodTable): voi
     reply.header("vary", "accept");
     const isBrowser = request.headers.accept?.includes("text/html") === true;
     if (!isBrowser) return { name: "taskmesh", calls: methods.calls() };
-    // Asked for anew each time: it names the files of its build.
+    // Always revalidated, because it names the assets of its build.
     const kept = { maxAge: 0, immutable: false };
     return reply.header("content-security-policy", POLICY).sendFile("index.html", BUILT, kept);
   });

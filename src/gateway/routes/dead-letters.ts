@@ -1,4 +1,4 @@
-// /dead-letters: look at what has failed for good, run it again, drop it.
+// /dead-letters: list, retry and drop permanently failed tasks.
 import { z } from "zod";
 import type { DeadLetterPage, GroupPage, SchemaKeys } from "../../contract/resources/responses.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -16,7 +16,7 @@ import {
 import { sendJson } from "./context.js";
 import type { Section } from "./endpoint.js";
 
-// Which dead tasks are to be run again or dropped: by id, or the newest that match.
+// Dead tasks to retry or drop are selected by ID, or as the newest that match a filter.
 
 const MAX_SELECTED = 1_000;
 
@@ -26,7 +26,7 @@ const filter = {
   queue: name.optional(),
 };
 
-/** As a JSON object. */
+/** The selection as a JSON body. */
 const deadLetterBody = z.strictObject({
   ids: ids.describe("Task ids. Cannot be combined with other fields.").optional(),
   ...filter,
@@ -34,7 +34,7 @@ const deadLetterBody = z.strictObject({
   cursor: pageQuery.cursor.nullable(),
 });
 
-/** As a query string. */
+/** The selection as a query string. */
 const deadLetterQuery = z.strictObject({
   ids: z
     .string()
@@ -48,8 +48,8 @@ const deadLetterQuery = z.strictObject({
 });
 
 /**
- * @param query looked at where there is no body; undefined: the call takes none
- * @throws HttpProblem 422 naming every field at fault
+ * @param query used if there is no body; undefined if the call takes no query
+ * @throws HttpProblem 422 naming every invalid field
  */
 function selectionFrom(body: unknown, query?: unknown): DeadLetterSelection {
   const inQuery = query !== undefined && (body === undefined || body === null);

@@ -1,5 +1,4 @@
-// GET /events: every change of a task, once and in log order, and how the mesh changes, as
-// server-sent events.
+// GET /events: streams task changes, once each and in log order, and cluster changes as server-sent events.
 import { once } from "node:events";
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { clientSignal } from "../http/client-gone.js";
@@ -49,13 +48,13 @@ export const eventSection = {
   },
 } satisfies Section;
 
-/** Adds `GET /events`, a stream of server-sent events; 503 past the bound of clients. */
+/** Adds `GET /events`. It returns 503 once the client limit is reached. */
 export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
   const { mesh, meshOf, config, stopping } = context;
   const maxClients = config.limits.eventClients;
   let clients = 0;
 
-  // Its HEAD would never end.
+  // A HEAD request would never finish.
   app.get(routeOf("watchEvents").url, { exposeHeadRoute: false }, async (request, reply) => {
     const { watch, only } = eventsRequestFrom(request.query);
     const from = lastSeen(request) ?? watch.from;
@@ -72,7 +71,7 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
         : own.watch({ ...watch, from }, signal)[Symbol.asyncIterator]();
     let unsubscribe: (() => void) | undefined;
     try {
-      // Refused before the stream begins, a watch is answered with a problem like any other call.
+      // If the watch is rejected before the stream starts, respond with a problem like any other call.
       const first = await steps?.next();
       if (first?.done === true) throw stopped();
       reply.hijack();
@@ -90,7 +89,7 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
   });
 }
 
-/** Where a client goes on that comes back: it wins over the query, which is that of the first time. */
+/** The resume position of a reconnecting client. It overrides the query, which is from the first connection. */
 function lastSeen(request: FastifyRequest): WatchPosition | undefined {
   const header = request.headers["last-event-id"];
   if (typeof header !== "string" || header === "") return undefined;
@@ -117,7 +116,7 @@ async function stream(
       step = await rest.next();
     }
   } catch {
-    // Its client hung up, or a node refused it in mid-stream: the client comes back with its id.
+    // The client disconnected, or a node rejected the watch mid-stream. The client reconnects with its last ID.
   } finally {
     writer.end();
   }

@@ -1,5 +1,5 @@
-// What is measured: /metrics of this gateway, and where Prometheus finds the nodes, each of which serves its
-// own; /statistics, the last hour of the tasks for charts.
+// /metrics serves the gateway's metrics, and /metrics/targets lists the nodes, which serve their own.
+// /statistics returns the last hour of task statistics for charts.
 import type { FastifyInstance } from "fastify";
 import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
 import { Metrics } from "../../platform/telemetry/metrics.js";
@@ -41,8 +41,8 @@ export const measurementSection = {
 } satisfies Section;
 
 /**
- * Adds `GET /metrics` and `GET /metrics/targets` for Prometheus' http_sd_configs.
- * @param text puts the gateway's own metrics together
+ * Adds `GET /metrics`, and `GET /metrics/targets` for Prometheus' http_sd_configs.
+ * @param text renders the gateway's own metrics
  */
 export function metricsRoutes(
   app: FastifyInstance,
@@ -53,7 +53,7 @@ export function metricsRoutes(
     reply.header("content-type", Metrics.contentType).send(await text()),
   );
 
-  // Nodes have TLS where the gateway has a certificate for them; Prometheus goes by this label.
+  // Nodes use TLS if the gateway has a mesh certificate. Prometheus reads the scheme from this label.
   const scheme = certificates?.mesh === undefined ? {} : { __scheme__: "https" };
 
   const targets = new MetricsTargets({

@@ -1,4 +1,4 @@
-// GET /overview: the mesh summed up, as server-sent events or as one JSON object.
+// GET /overview: a summary of the mesh, as server-sent events or as one JSON object.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { z } from "zod";
 import { clientSignal } from "../http/client-gone.js";
@@ -20,13 +20,15 @@ export const overviewQuery = z.strictObject({
     .optional(),
 });
 
-/** Adds `GET /overview`; 503 past the bound of clients, and before there is anything to tell. */
+/**
+ * Adds `GET /overview`. It returns 503 once the client limit is reached, and for JSON before the first frame.
+ */
 export function overviewRoutes(app: FastifyInstance, context: RouteContext): void {
   const { overview, config, stopping } = context;
   const maxClients = config.limits.eventClients;
   let clients = 0;
 
-  // Its HEAD would never end.
+  // A HEAD request would never finish.
   app.get(routeOf("watchOverview").url, { exposeHeadRoute: false }, async (request, reply) => {
     const { since } = validated(overviewQuery, request.query);
     const after = lastSeen(request) ?? since;
@@ -46,7 +48,7 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
     try {
       for await (const events of timeline.follow(after, signal)) await writer.write(events, signal);
     } catch {
-      // Its client hung up: it comes back with the id of what it saw last.
+      // The client disconnected. It reconnects with the last ID that it saw.
     } finally {
       clients -= 1;
       done();
@@ -56,7 +58,7 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
   });
 }
 
-/** Where a client goes on that comes back: it wins over the query, which is that of the first time. */
+/** The resume position of a reconnecting client. It overrides the query, which is from the first connection. */
 function lastSeen(request: FastifyRequest): string | undefined {
   const header = request.headers["last-event-id"];
   if (typeof header !== "string" || header === "") return undefined;

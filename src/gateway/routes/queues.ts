@@ -1,4 +1,4 @@
-// /queues: what is set for named queues, and how many tasks they have.
+// /queues: the settings and task counts of named queues.
 import { namedPageFrom, namedPageQuery } from "../schemas/query-schema.js";
 import { QUEUE } from "../../contract/resources/queue.js";
 import { limitsFrom, queueLimits } from "../schemas/queue-schema.js";

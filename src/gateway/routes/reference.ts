@@ -1,4 +1,4 @@
-// What there is to call: /openapi.json for programs, /docs for people.
+// The API reference: /openapi.json for programs, and /docs for people.
 import { readFile } from "node:fs/promises";
 import type { FastifyInstance } from "fastify";
 import { ERRORS } from "../openapi/error-codes.js";
@@ -12,7 +12,7 @@ const HTTP_PAGE = new URL("../../../dist/dashboard/reference.html", import.meta.
 /** Swagger UI's style sheet embeds its icons as data URLs. */
 const HTTP_POLICY = "script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'";
 
-/** Adds `/openapi.json`, `/docs` and `/docs/grpc`. Each is loaded and made when it is first asked for. */
+/** Adds `/openapi.json`, `/docs` and `/docs/grpc`. Each is loaded and built on first request. */
 export function referenceRoutes(app: FastifyInstance): void {
   const document = once(async () => {
     const { openApi } = await import("../openapi/document.js");

@@ -1,4 +1,4 @@
-// /session: logging in to the pages with a token, logging out, and what somebody may do there.
+// /session: dashboard login with a token, logout, and the caller's permissions.
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
 import type { Reach, Right } from "../../security/access/grants.js";
@@ -14,7 +14,7 @@ import { routeOf, type Section } from "./endpoint.js";
 /** Longer than any token. */
 const MAX_TOKEN_LENGTH = 8_192;
 
-/** With its name and attributes a cookie has 4,096 bytes at most (RFC 6265). */
+/** A cookie is limited to 4,096 bytes, including its name and attributes (RFC 6265). */
 const MAX_COOKIE_LENGTH = 3_800;
 
 /** The body of POST /session. */
@@ -57,13 +57,12 @@ export const sessionSection = {
 } satisfies Section;
 
 export interface SessionParts {
-  /** Undefined where nobody has to log in. */
+  /** Undefined if no login is required. */
   readonly tokens: KnownTokens | undefined;
   readonly cookie: SessionCookie;
   readonly lastingMs: number;
 }
 
-/** Adds `/session`. */
 export function sessionRoutes(app: FastifyInstance, parts: SessionParts): void {
   const { tokens, cookie, lastingMs } = parts;
 
@@ -78,7 +77,7 @@ export function sessionRoutes(app: FastifyInstance, parts: SessionParts): void {
     if (pageOf(request) === "foreign") {
       throw new HttpProblem(403, "forbidden", "login is allowed only from the gateway's own pages");
     }
-    // There is nothing to log in to.
+    // Authentication is disabled.
     if (tokens === undefined) return viewOf(callerOf(request), false);
     await tokens.judge(token.trim());
     const holder = tokens.holderAt(() => request.ip, token.trim());
@@ -106,7 +105,7 @@ export function sessionRoutes(app: FastifyInstance, parts: SessionParts): void {
   });
 }
 
-/** What the page shows, and what it offers. */
+/** The caller's name and rights, from which the dashboard decides what to offer. */
 function viewOf(principal: Principal, takesToken: boolean) {
   const may = RIGHTS.flatMap((right) => {
     const reach = reachBy(principal, right);

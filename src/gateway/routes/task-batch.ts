@@ -1,4 +1,4 @@
-// POST /tasks/batch: many submissions, each kept or refused on its own.
+// POST /tasks/batch: submits many tasks, accepting or rejecting each independently.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { FastifyInstance } from "fastify";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
@@ -15,9 +15,9 @@ import { submittedJson } from "../submissions/submission-json.js";
 import { toProblem } from "../http/to-problem.js";
 import { routeOf } from "./endpoint.js";
 
-/** A longer body waits for its turn behind other large batches, before it is parsed. */
+/** A longer body queues behind other large batches before it is parsed. */
 const SMALL_BATCH_LENGTH = 4_096;
-/** Items that are parsed or formatted before other requests get the event loop. */
+/** Items to parse or format before yielding the event loop. */
 const ITEMS_PER_TURN = 250;
 
 interface Rejected {
@@ -34,12 +34,12 @@ interface Invalid {
 type ReadItem = { readonly kind: "asked"; readonly submission: SubmitTaskRequest } | Invalid;
 type ItemResult = { readonly kind: "task"; readonly json: string } | Rejected | Invalid;
 
-/** Adds `POST /tasks/batch`: a JSON array or NDJSON, each item taken or refused by itself. */
+/** Adds `POST /tasks/batch`, which takes a JSON array or NDJSON. */
 export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): void {
   const { config } = context;
   const { batchBodyBytes } = config.limits;
 
-  // NDJSON is taken by this call alone.
+  // Only this route accepts NDJSON.
   app.register((scope, _options, registered) => {
     takeBodies(
       scope,
@@ -76,7 +76,7 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
   });
 }
 
-/** What is no submission is refused here; the others go together. */
+/** Rejects invalid items locally and submits the rest together. */
 async function submitItems(
   items: Iterable<BatchItem>,
   shared: SubmissionContext,
@@ -115,7 +115,7 @@ function readItem(item: BatchItem, shared: SubmissionContext): ReadItem {
   }
 }
 
-/** What is wrong with one item is said of it alone. */
+/** Confines an error to its own item. */
 function readable<T>(read: () => T): T | Rejected {
   try {
     return read();
@@ -124,14 +124,14 @@ function readable<T>(read: () => T): T | Rejected {
   }
 }
 
-/** Where the mesh took no item for want of a leader, the call is to be tried again as a whole. */
+/** If no item was accepted and the mesh was unavailable, fail the whole call so that the client retries it. */
 function rejectIfNothingAccepted(results: readonly ItemResult[]): void {
   if (results.some(({ kind }) => kind === "task")) return;
   const missed = results.find((result) => result.kind === "error" && isUnavailable(result.error));
   if (missed?.kind === "error") throw missed.error;
 }
 
-/** Put together piece by piece: `join` would copy all of it once more. */
+/** Concatenates, because `join` would make another copy of everything. */
 function resultsJson(results: readonly ItemResult[]): string {
   let text = "";
   for (const result of results) text += `${text === "" ? "" : ","}${resultJson(result)}`;

@@ -334,7 +334,7 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
   return { count: changed.ids.length, ids: changed.ids, nextCursor: nextCursor || null };
 }
 
-/** Heard by the client only where the gateway is the one that gives up. */
+/** The client sees this only if the gateway is stopping. Otherwise it has already disconnected. */
 function givenUp(): HttpProblem {
   const options = { retryAfterMs: 1_000 };
   return new HttpProblem(503, "stopping", "the gateway is stopping; use another one", options);

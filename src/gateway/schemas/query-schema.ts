@@ -1,4 +1,4 @@
-// What the query strings of the task calls take.
+// The query string schemas of the task calls.
 import { z } from "zod";
 import { WORKER_ID, WORKER_ID_RULE, NAME, NAME_RULE } from "../../contract/input/identifiers.js";
 import { isPlain, PLAIN_RULE, splitList } from "../../contract/input/text-rule.js";
@@ -15,7 +15,7 @@ const HOUR_MS = 3_600_000;
 
 const CURSOR = "`nextCursor` from the previous page.";
 
-/** A whole number in a query string, from `min` to `max`. */
+/** An integer in a query string, from `min` to `max`. */
 function wholeNumber(min: number, max?: number): z.ZodType<number> {
   const rule =
     max === undefined ? "must be a whole number" : `must be a whole number from ${min} to ${max}`;
@@ -27,7 +27,6 @@ function wholeNumber(min: number, max?: number): z.ZodType<number> {
     .meta({ type: "integer", minimum: min, ...(max === undefined ? {} : { maximum: max }) });
 }
 
-/** How many things a page of a listing has. */
 export const pageLimit = wholeNumber(1, 1_000).describe("Page size.");
 
 /** A type, a label or a key of 1 to `maxLength` characters. */
@@ -37,16 +36,16 @@ export const plainText = (maxLength: number) =>
 /** The name of a queue. */
 export const name = z.string().regex(NAME, NAME_RULE);
 
-/** A node, or a worker in a process of its own. */
+/** The ID of a node or an external worker. */
 export const workerId = z.string().regex(WORKER_ID, WORKER_ID_RULE);
 
-/** The place where a page goes on, and how long it may be. */
+/** Pagination parameters. */
 export const pageQuery = {
   limit: pageLimit.optional(),
   cursor: z.string().min(1).max(1_024).describe(CURSOR).optional(),
 };
 
-/** Of things that are listed by their names. */
+/** Pagination for resources that are listed by name. */
 export const namedPageQuery = z.strictObject({
   limit: pageLimit.optional(),
   cursor: name.describe(CURSOR).optional(),
@@ -121,7 +120,7 @@ export const eventsQuery = z.strictObject({
 
 export interface EventsRequest {
   readonly watch: WatchRequest;
-  /** Events of one kind alone; undefined: of every kind. */
+  /** Restricts the stream to one kind of event. Undefined means all kinds. */
   readonly only: "task" | "cluster" | undefined;
 }
 
@@ -139,7 +138,7 @@ export function eventsRequestFrom(query: unknown): EventsRequest {
   };
 }
 
-/** Which page of things that are listed by their names. @throws HttpProblem 422 */
+/** Parses the pagination of a listing by name. @throws HttpProblem 422 */
 export function namedPageFrom(query: unknown): { readonly limit: number; readonly after: string } {
   const { limit = 0, cursor = "" } = validated(namedPageQuery, query);
   return { limit, after: cursor };
@@ -165,12 +164,12 @@ export function statisticsRequestFrom(query: unknown): GetStatisticsRequest {
 
 export interface AwaitedRead {
   readonly request: GetTaskRequest;
-  /** The call that goes on waiting, where a read may not wait for as long as was asked for. */
+  /** The URL that continues the wait, if the requested wait exceeds the limit for one read. */
   readonly next: string | undefined;
 }
 
 /**
- * @param maxWaitMs longest wait of one read
+ * @param maxWaitMs maximum wait of one read
  * @throws HttpProblem 422
  */
 export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): AwaitedRead {

@@ -1,4 +1,4 @@
-// What PUT /queues/{name} takes, and queues in the form that HTTP shows.
+// The request schema of PUT /queues/{name}, and its conversion to the wire format.
 import { z } from "zod";
 import { ORDERED_CONCURRENCY_RULE } from "../../contract/input/concurrency-keys.js";
 import { wireLimits } from "../../contract/resources/queue.js";
@@ -78,7 +78,7 @@ export const queueLimits = z.strictObject({
   counts: ignoredField,
 });
 
-/** @throws HttpProblem 422 naming every field at fault */
+/** @throws HttpProblem 422 naming every invalid field */
 export function limitsFrom(
   name: string,
   body: unknown,

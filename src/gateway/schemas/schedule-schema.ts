@@ -107,14 +107,14 @@ export const scheduleSync = z.strictObject({
 
 type Backoff = SubmissionContext["backoff"];
 
-/** @throws HttpProblem 422 naming every field at fault */
+/** @throws HttpProblem 422 naming every invalid field */
 export function scheduleFrom(name: string, body: unknown, backoff: Backoff): PutScheduleRequest {
   const value = validated(schedule, body);
   requireSameName(name, value.name);
   return putRequestOf(name, value, backoff);
 }
 
-/** @throws HttpProblem 422 naming every field at fault */
+/** @throws HttpProblem 422 naming every invalid field */
 export function syncFrom(body: unknown, backoff: Backoff): SyncSchedulesRequest {
   const { owner, schedules, takeOver } = validated(scheduleSync, body);
   const puts = Object.entries(schedules).map(([name, value]) => {

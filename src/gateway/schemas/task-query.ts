@@ -1,4 +1,4 @@
-// Which tasks a query string or a body asks for: by status, type, queue, node, time, text and error.
+// Parses task filters from a query string or a body: status, type, queue, node, time, text and error.
 import { z } from "zod";
 import { statusByName } from "../../contract/resources/task.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -10,13 +10,13 @@ import { fieldMessage, validated } from "../http/validated.js";
 import { name, pageQuery, plainText, workerId } from "./query-schema.js";
 import { splitList } from "../../contract/input/text-rule.js";
 
-/** The words for the states of a task. */
+/** The names of the task statuses. */
 export const status = z.enum(Object.keys(statusByName) as [keyof typeof statusByName]);
 const type = plainText(SUBMISSION_LIMITS.typeLength);
 const key = plainText(SUBMISSION_LIMITS.keyLength);
 const searchText = plainText(SEARCH_LIMITS.textLength);
 
-/** Several values: a list, or text with commas between them. Errors name the field, not a place in it. */
+/** Accepts an array or comma-separated text. Errors name the field, not an index in it. */
 function listOf<T>(value: z.ZodType<T>, split = splitList) {
   const list = z.array(value).min(1).max(SEARCH_LIMITS.values);
   return z
@@ -31,7 +31,7 @@ function listOf<T>(value: z.ZodType<T>, split = splitList) {
     .meta({ type: ["string", "array"], items: { type: "string" } });
 }
 
-/** A type may have commas in it: text is then one type as well. */
+/** A type may contain commas, so the whole text also counts as one type. */
 const types = listOf(type, (text) => {
   const isOne = !text.includes(",") || text.length > SUBMISSION_LIMITS.typeLength;
   return isOne ? text.split(",") : [...new Set([text, ...text.split(","), ...splitList(text)])];
@@ -45,7 +45,7 @@ const date = z.string().transform((text, context) => {
   return z.NEVER;
 });
 
-/** What every listing of tasks can be narrowed by. */
+/** The filters that every task listing accepts. */
 const filterFields = {
   type: types.describe("Filter by types.").optional(),
   queue: listOf(name).describe("Filter by queues.").optional(),
@@ -70,7 +70,7 @@ const filterFields = {
   group: plainText(64).describe("Filter by dead letter group.").optional(),
 };
 
-/** Which tasks, as a JSON object. */
+/** A task filter as a JSON object. */
 export const filterBody = z.strictObject({
   ...filterFields,
   status: listOf(status).describe("Filter by states. `failed` is an alias of `dead`.").optional(),
@@ -94,7 +94,7 @@ export function deadLettersRequestFrom(query: unknown): ListTasksRequest {
   return listRequestOf({ ...validated(deadLettersQuery, query), status: ["dead"] });
 }
 
-/** Of dead tasks by type and error. @throws HttpProblem 422 */
+/** Parses the query for grouping dead tasks by type and error. @throws HttpProblem 422 */
 export function groupsRequestFrom(query: unknown) {
   const { cursor = "", ...asked } = validated(groupsQuery, query);
   return { filter: filterOf(asked), cursor };
@@ -107,7 +107,7 @@ function listRequestOf(asked: z.output<typeof listQuery>): ListTasksRequest {
   return { status: TaskStatus.UNSPECIFIED, type: "", queue: "", limit, cursor, filter, order };
 }
 
-/** @param ids of the tasks that are meant; none: any */
+/** @param ids restricts the filter to these tasks; empty means any */
 export function filterOf(
   asked: z.output<typeof filterBody>,
   ids: readonly string[] = [],

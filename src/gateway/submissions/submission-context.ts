@@ -1,4 +1,4 @@
-// What the headers of a request add to its submission.
+// Reads the request headers that contribute to a submission.
 import type { FastifyRequest } from "fastify";
 import { parseTraceparent } from "../../platform/tracing/trace-context.js";
 import type { RouteContext } from "../routes/context.js";
@@ -6,7 +6,7 @@ import { idempotencyKeyOf } from "../http/idempotency.js";
 import type { SubmissionContext } from "./submission-schema.js";
 import { boundedTracestate } from "../../contract/input/tracestate.js";
 
-/** @throws HttpProblem 422 for an Idempotency-Key that is none */
+/** @throws HttpProblem 422 for an invalid Idempotency-Key */
 export function submissionContext(
   request: FastifyRequest,
   config: RouteContext["config"],

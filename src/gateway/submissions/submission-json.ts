@@ -1,12 +1,13 @@
-// What a submission is answered with: the task, and the receipt that says how safe it is.
+// Builds the response to a submission: the task and its durability receipt.
 import { differences, keyConflict } from "../../contract/resources/duplicates.js";
 import { present } from "../../rpc/calls/responses.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { openTaskJson } from "../../contract/resources/task.js";
 
 /**
- * JSON text of the submitted task with its `durability`, and with `differs` where an earlier task is the answer that
- * is for something else. Every answer comes after the entry was synced by a quorum: there is no weaker level.
+ * Serializes the submitted task with its `durability`. It adds `differs` if the key returned an existing task
+ * that does not match the request. Every response follows a quorum sync, so there is no weaker durability
+ * level.
  */
 export function submittedJson(
   { task: given, created, index }: SubmitTaskResponse,

@@ -1,5 +1,5 @@
-// What POST /tasks and PATCH /tasks/{id} take, and its form on the wire. Every default that has to do with HTTP is
-// resolved here; the node checks once more and resolves the rest.
+// The request schemas of POST /tasks and PATCH /tasks/{id}, and their conversion to the wire format.
+// HTTP-specific defaults are resolved here. The node validates again and resolves the rest.
 import { z } from "zod";
 import {
   type SubmitOptions,
@@ -29,7 +29,7 @@ const priority = z.union(
 
 const ulid = z.string().refine(isUlid, "must be the id of a task");
 
-/** Milliseconds since the epoch, in whichever of its forms. */
+/** Parses any supported time format into milliseconds since the epoch. */
 const runAt = z
   .union([z.string(), z.number()], INSTANT_RULE)
   .transform((value, context): number => {
@@ -65,7 +65,7 @@ export const retention = z.strictObject({
 
 const METADATA_RULE = `must have at most ${MAX.metadata} keys`;
 
-/** What every task has, those of a schedule included. */
+/** The fields of every task, including a schedule's. */
 export const taskTemplate = z.strictObject({
   type: plainText(MAX.typeLength).describe("A task type that a worker has declared."),
   data: z.unknown().describe("Any JSON value, given to the handler. Default `null`.").optional(),
@@ -171,7 +171,7 @@ export const taskEdit = z.strictObject({
   runAt: runAt.describe("Cannot be combined with `delayMs`.").nullish(),
 });
 
-/** @throws HttpProblem 422 naming every field at fault */
+/** @throws HttpProblem 422 naming every invalid field */
 export function editFrom(id: string, body: unknown): EditTaskRequest {
   const { data, priority: level, delayMs, runAt: runAtMs } = validated(taskEdit, body);
   return {
@@ -187,18 +187,18 @@ type Submission = z.infer<typeof submission>;
 
 export interface SubmissionContext {
   readonly backoff: Config["retries"]["backoff"];
-  /** The header Idempotency-Key, where there was one. */
+  /** The Idempotency-Key header, if present. */
   readonly idempotencyKey: string | undefined;
   readonly traceparent: string | undefined;
   readonly tracestate?: string | undefined;
 }
 
-/** How JSON.stringify begins half of a surrogate pair, which the data of a task must not have. */
+/** The start of JSON.stringify's escape for an unpaired surrogate, which task data must not contain. */
 const HALF_CHARACTER = "\\ud";
 
 /**
- * One submission on the wire, without an id.
- * @throws HttpProblem 422 naming every field at fault
+ * Converts a submission to the wire format, without an ID.
+ * @throws HttpProblem 422 naming every invalid field
  */
 export function submissionFrom(body: unknown, context: SubmissionContext): SubmitTaskRequest {
   if (isPlainSubmission(body)) {
@@ -208,7 +208,7 @@ export function submissionFrom(body: unknown, context: SubmissionContext): Submi
   return requestOf(validated(submission, body), context);
 }
 
-/** The task of a schedule, or of one submission, on the wire. */
+/** Converts a submission or a schedule's task to the wire format. */
 export function requestOf(value: Submission, context: SubmissionContext): SubmitTaskRequest {
   return submitRequest(value, {
     type: value.type,
@@ -230,14 +230,14 @@ function backoffOf(
   return {
     type: type === "fixed" ? BackoffType.FIXED : BackoffType.EXPONENTIAL,
     delayMs,
-    // A longer first wait than the default's bound moves the bound, not the wait.
+    // If the first delay exceeds the default maximum, raise the maximum instead of shortening the delay.
     maxMs: asked.maxMs ?? Math.max(defaults.maxMs, delayMs),
     jitter: asked.jitter ?? defaults.jitter,
   };
 }
 
-// Recognises the submissions that most clients send, at a tenth of what the schema costs. It says nothing of
-// others: what it does not know, or what has a fault, is the schema's to judge.
+// A fast path that recognizes the most common submissions at a tenth of the schema's cost. Anything unknown or
+// invalid falls back to the schema.
 
 type Check = (value: unknown) => boolean;
 
@@ -253,7 +253,7 @@ const integer =
 
 const isLevel = integer(0, MAX.priority);
 
-/** Each no wider than the schema's own rule. */
+/** Each check must be at least as strict as the schema's rule. */
 const CHECKS: ReadonlyMap<string, Check> = new Map([
   ["type", text(MAX.typeLength)],
   ["data", () => true],
@@ -271,7 +271,7 @@ const CHECKS: ReadonlyMap<string, Check> = new Map([
   ["concurrencyKey", text(MAX.keyLength)],
 ]);
 
-/** True only for what the schema takes, and takes as it is; the strings in `data` are not looked at. */
+/** True only if the schema would accept the body unchanged. Strings in `data` are not checked. */
 export function isPlainSubmission(body: unknown): body is Submission {
   if (typeof body !== "object" || body === null || !Object.hasOwn(body, "type")) return false;
   for (const [key, value] of Object.entries(body)) {

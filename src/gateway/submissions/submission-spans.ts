@@ -1,5 +1,5 @@
-// Spans of what clients submit over HTTP: one for each task that is traced, and one in it for the call that
-// took it to the mesh, which others may have shared.
+// Traces HTTP submissions. Each traced task gets a span, with a child span for the gRPC call that carried it,
+// which other tasks may share.
 import { type Span, SpanKind } from "@opentelemetry/api";
 import {
   beginSend,
@@ -23,7 +23,7 @@ export class SubmissionSpans {
     this.#tracing = tracing;
   }
 
-  /** The same, with a span for each task that is traced. */
+  /** Wraps `submit` to create a span for each traced task. */
   submitting(submit: Submit): Submit {
     return (submission, signal) => {
       const { item, span } = beginSend(this.#tracing, submission);
@@ -32,7 +32,7 @@ export class SubmissionSpans {
     };
   }
 
-  /** The same, with a span of the call in the trace of each task that it carries. */
+  /** Wraps `send` to add a span for the call to the trace of each task that it carries. */
   calling(send: SendBatch): SendBatch {
     return async (items, sender) => {
       const spans: Span[] = [];

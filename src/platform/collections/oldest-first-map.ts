@@ -1,9 +1,9 @@
-// A map from which the oldest entries are taken. Asking a Map for its first key before each removal
-// would be slow: each new iterator steps over the slots of all that was removed before.
+// A map that evicts its oldest entries efficiently. Taking a Map's first key for each removal would be slow,
+// because every new iterator skips the slots of all removed entries.
 
 export class OldestFirstMap<Key, Value> {
   readonly #entries = new Map<Key, Value>();
-  /** Stands before the oldest entry, and never reads past the newest. */
+  /** Positioned before the oldest entry. It never reads past the newest. */
   readonly #oldest = this.#entries.entries();
 
   get size(): number {
@@ -18,18 +18,18 @@ export class OldestFirstMap<Key, Value> {
     return this.#entries.has(key);
   }
 
-  /** A key that is there keeps its age. */
+  /** An existing key keeps its age. */
   set(key: Key, value: Value): void {
     this.#entries.set(key, value);
   }
 
-  /** Makes it the newest, also where the key is there. */
+  /** Sets the entry and makes it the newest, even if the key exists. */
   renew(key: Key, value: Value): void {
     this.#entries.delete(key);
     this.#entries.set(key, value);
   }
 
-  /** Removes the oldest entry and returns its value; undefined where the map is empty. */
+  /** Removes the oldest entry and returns its value. Undefined if the map is empty. */
   takeOldest(): Value | undefined {
     if (this.#entries.size === 0) return undefined;
     const next = this.#oldest.next();

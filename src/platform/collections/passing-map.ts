@@ -1,16 +1,17 @@
-// A map for what only passes through: entries by the thousand a second, few of them at a time.
+// A map for high churn: thousands of entries per second, but few at a time.
 
-/** Removals before the entries are looked at for moving, however few there are. */
+/** Minimum number of removals between moves to a new Map. */
 const LEAST_REMOVALS = 128;
 
 /**
- * As a Map, which V8 gives a new table whenever the old one is full of removed entries. The old one refers to the new
- * one, and once one of them has grown old it keeps alive all that came after it until V8 next looks through the whole
- * heap: each young object is then copied twice, not dropped. Here the entries move to a new Map before long.
+ * V8 gives a Map a new table whenever the old one fills with removed entries, and the old table points to the
+ * new one. Once a table is promoted to the old generation, it keeps all its successors alive until the next
+ * full GC. Each young object is then copied twice instead of being freed. This class breaks the chain by
+ * regularly moving the entries to a new Map.
  */
 export class PassingMap<Key, Value> {
   #entries = new Map<Key, Value>();
-  /** Since the entries last moved. */
+  /** Removals since the last move. */
   #removals = 0;
 
   get size(): number {
@@ -29,13 +30,13 @@ export class PassingMap<Key, Value> {
     this.#entries.set(key, value);
   }
 
-  /** Whether it was there. */
+  /** Returns whether the key existed. */
   delete(key: Key): boolean {
     if (!this.#entries.delete(key)) return false;
     this.#removals += 1;
     if (this.#removals >= LEAST_REMOVALS && this.#removals > this.#entries.size) {
       this.#removals = 0;
-      // Not now: somebody may be going through them.
+      // Deferred, because a caller may be iterating.
       queueMicrotask(() => {
         this.#entries = new Map(this.#entries);
       });
@@ -47,7 +48,7 @@ export class PassingMap<Key, Value> {
     this.#entries.clear();
   }
 
-  /** In the order in which their keys came. To be gone through in one go: after an `await` they may have moved. */
+  /** In insertion order. Iterate synchronously, because the entries may move during an `await`. */
   values(): IterableIterator<Value> {
     return this.#entries.values();
   }

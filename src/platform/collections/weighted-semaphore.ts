@@ -1,5 +1,5 @@
-// A counting semaphore by weight, in the order of arrival. (async-mutex has one whose release costs time
-// in proportion to its size: a fifth of a second for 64 Mi units.)
+// A weighted FIFO semaphore. The one in async-mutex takes time proportional to its size on release: 0.2 s for
+// 64 Mi units.
 
 interface Waiting {
   readonly weight: number;
@@ -10,12 +10,12 @@ export class WeightedSemaphore {
   #free: number;
   readonly #waiting = new Set<Waiting>();
 
-  /** @param size sum of the weights that are held at a time */
+  /** @param size maximum total weight held at a time */
   constructor(size: number) {
     this.#free = size;
   }
 
-  /** Holds the weight from now on, where it is to be had and nobody waits. */
+  /** Acquires the weight if it is available and nobody is waiting. */
   tryAcquire(weight: number): boolean {
     if (this.#waiting.size > 0 || weight > this.#free) return false;
     this.#free -= weight;
@@ -23,7 +23,7 @@ export class WeightedSemaphore {
   }
 
   /**
-   * Resolves once the weight is held; with false where that takes longer than `waitMs`.
+   * Resolves to true once the weight is acquired, or to false after `waitMs`.
    * @param weight at most the size
    */
   acquire(weight: number, waitMs: number): Promise<boolean> {
@@ -39,14 +39,13 @@ export class WeightedSemaphore {
       const timer = setTimeout(() => {
         this.#waiting.delete(waiting);
         resolve(false);
-        // Those behind it may be lighter.
+        // Later waiters may have a smaller weight.
         this.#admit();
       }, waitMs);
       this.#waiting.add(waiting);
     });
   }
 
-  /** Gives back what was held. */
   release(weight: number): void {
     this.#free += weight;
     this.#admit();

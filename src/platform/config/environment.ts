@@ -1,14 +1,14 @@
-// Environment variables that win over the config file. Every leaf has one, TASKMESH_ and its path in
-// upper snake case; the most used ones have a short name besides.
+// Environment variables that override the config file. Every setting has one: TASKMESH_ followed by its path in
+// upper snake case. The most common ones also have a short name.
 import { nearest } from "../../contract/input/nearest.js";
 import { mayBeGarbled } from "../../contract/input/text-rule.js";
 import type { ConfigFault } from "./errors.js";
 import { configLeaves, type ConfigLeaf } from "./leaves.js";
 
-/** Environment as process.env gives it. */
+/** The shape of `process.env`. */
 export type Environment = Readonly<Record<string, string | undefined>>;
 
-/** Value of one leaf as the environment or a flag sets it. */
+/** The value of one setting, from the environment or a flag. */
 export interface Override {
   /** Name of the variable or flag, for messages. */
   readonly variable: string;
@@ -18,7 +18,7 @@ export interface Override {
 
 const PREFIX = "TASKMESH_";
 
-// Short names; where both are set, the short one wins.
+// Short names. They take precedence if both forms are set.
 const SHORT_NAMES: ReadonlyMap<string, string> = new Map([
   ["REDIS_URL", "redis.url"],
   ["TASKMESH_GRPC_PORT", "nodes.grpcPort"],
@@ -38,7 +38,7 @@ const LOG_LEVEL_ALIASES: ReadonlyMap<string, string> = new Map([
   ["critical", "fatal"],
 ]);
 
-/** TASKMESH_ names that are no part of the configuration. */
+/** TASKMESH_ variables that are not part of the configuration. */
 export const OTHER_VARIABLES: ReadonlyMap<string, string> = new Map([
   ["TASKMESH_CONFIG", "config file to use if --config is omitted"],
   ["TASKMESH_FIGURES_FILE", "file to which `npm test` writes its results"],
@@ -55,7 +55,7 @@ export function variableOf(path: readonly string[]): string {
   );
 }
 
-/** Every variable that sets a leaf; a later one wins over an earlier. */
+/** Every variable that sets a leaf. Later ones take precedence. */
 export function variables(): ReadonlyMap<string, ConfigLeaf> {
   const byPath = new Map(configLeaves.map((leaf) => [leaf.path.join("."), leaf]));
   const result = new Map(configLeaves.map((leaf) => [variableOf(leaf.path), leaf]));
@@ -121,7 +121,7 @@ export function readEnvironment(
   return { overrides, faults: garbled, warnings };
 }
 
-// A text that is not of the leaf's type is passed on as it is: the schema then refuses it by name.
+// Text of the wrong type is passed on unchanged, so that the schema rejects it and names the variable.
 function valueOf(leaf: ConfigLeaf, text: string): unknown {
   const word = text.trim().toLowerCase();
   switch (leaf.type) {
@@ -148,12 +148,12 @@ function valueOf(leaf: ConfigLeaf, text: string): unknown {
   }
 }
 
-// Variables that Kubernetes makes of each service in the namespace of a pod, unless `enableServiceLinks` is off. A
-// service called taskmesh-gateway brings TASKMESH_GATEWAY_PORT=tcp://10.0.0.11:5000, which nobody has set.
+// Kubernetes injects variables for each service in a pod's namespace, unless `enableServiceLinks` is off. A
+// service named taskmesh-gateway produces TASKMESH_GATEWAY_PORT=tcp://10.0.0.11:5000, which must be ignored.
 
 const SERVICE_HOST = "_SERVICE_HOST";
 
-/** The names of those variables that tell of a service. */
+/** The names of the variables that Kubernetes injected. */
 function serviceLinks(env: Environment): ReadonlySet<string> {
   const services = Object.keys(env)
     .filter((name) => name.endsWith(SERVICE_HOST))
@@ -168,14 +168,16 @@ function serviceLinks(env: Environment): ReadonlySet<string> {
 function isLink(name: string, service: string, value: string): boolean {
   if (!name.startsWith(`${service}_`)) return false;
   const rest = name.slice(service.length + 1);
-  // A port that somebody has set is a number, and stays.
+  // A port that the user set is a number, and is kept.
   if (rest === "PORT") return /^(tcp|udp|sctp):\/\//.test(value);
   return /^(SERVICE_HOST|SERVICE_PORT(_[A-Z0-9_]+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$/.test(
     rest,
   );
 }
 
-/** Finds a misspelled name, or one with its section left out. The shared prefix is no sign of similarity. */
+/**
+ * Finds a misspelled name, or one with its section left out. The shared prefix does not count as similarity.
+ */
 function suggestVariable(variable: string, names: readonly string[]): string | undefined {
   const suffix = variable.slice(PREFIX.length);
   const suffixes = names

@@ -1,19 +1,19 @@
-// What can be wrong with a configuration, told so that it can be mended without reading code.
+// Configuration errors, worded so that the user can fix them without reading code.
 
-/** One fault: where it stands, what was found, what is wrong and what to do. */
+/** One fault: its location, the value, the problem and the remedy. */
 export interface ConfigFault {
   /** `file:line:column key`, or the name of an environment variable. */
   readonly source: string;
-  /** The value as it was given; left out where there is none to show. */
+  /** The value as given. Omitted if there is none to show. */
   readonly value?: string;
   readonly problem: string;
   readonly remedy: string;
 }
 
-/** Thrown by loadConfig when the file or the environment cannot be accepted; it lists every fault. */
+/** Thrown by loadConfig if the file or the environment is invalid. It lists every fault. */
 export class ConfigError extends Error {
   override readonly name = "ConfigError";
-  /** What a command prints before it exits: one line for each fault. */
+  /** The message that a command prints before it exits, with one line per fault. */
   readonly exitLine: string;
 
   constructor(readonly faults: readonly ConfigFault[]) {
@@ -23,7 +23,6 @@ export class ConfigError extends Error {
   }
 }
 
-/** One fault in one line. */
 export function faultLine(fault: ConfigFault): string {
   const subject = fault.value === undefined ? fault.source : `${fault.source} = ${fault.value}`;
   return `${subject}: ${fault.problem}; ${fault.remedy}`;

@@ -1,13 +1,13 @@
-// Turns what the schema refuses into faults that name the source, the value and the remedy.
+// Converts schema errors to faults that name the source, the value and the remedy.
 import type { z } from "zod";
 import type { ConfigFault } from "./errors.js";
 import { keysOf, leafAt } from "./leaves.js";
 import { nearest } from "../../contract/input/nearest.js";
 
-/** Names the place of the value at `path`: a file position or an environment variable. */
+/** Returns the origin of the value at `path`: a file position or an environment variable. */
 export type SourceOf = (path: readonly string[]) => string;
 
-/** The faults of one issue of the schema; unknown keys make one each. */
+/** Converts one schema issue to faults. Each unknown key gets its own. */
 export function explainIssue(
   issue: z.core.$ZodIssue,
   input: unknown,
@@ -61,7 +61,7 @@ function problemOf(issue: z.core.$ZodIssue): string {
 }
 
 function remedyOf(path: readonly string[]): string {
-  // An item of a list is told of as the list is.
+  // A list item uses the description of its list.
   const leaf = leafAt(path) ?? leafAt(path.filter((part) => !/^\d+$/.test(part)));
   if (leaf === undefined) return `expected an object with the keys ${keysOf(path).join(", ")}`;
   const words = leaf.description === undefined ? "" : ` (${leaf.description.replace(/\.$/, "")})`;
@@ -78,14 +78,14 @@ function valueAt(input: unknown, path: readonly string[]): unknown {
 
 const SHOWN_LENGTH = 60;
 
-/** The name of a file that holds a secret is none. */
+/** The name of a file that holds a secret is not itself secret. */
 const SECRET = /(password|secret|token)(?!.*File$)/i;
 
 function isSecret(path: readonly string[]): boolean {
   return path.some((key) => SECRET.test(key));
 }
 
-/** A value as it may reach a terminal or a log: without passwords, in a URL or by themselves. */
+/** Masks secrets and URL passwords, so that the value is safe to print or log. */
 export function shownValue(path: readonly string[], value: unknown): unknown {
   if (value === undefined) return undefined;
   if (isSecret(path) && typeof value !== "boolean") {

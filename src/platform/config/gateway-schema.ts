@@ -1,4 +1,4 @@
-// Section `gateway` of the configuration.
+// The `gateway` section of the configuration.
 import { z } from "zod";
 import { heapMb, host, milliseconds, port } from "./value-types.js";
 

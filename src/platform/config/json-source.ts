@@ -1,10 +1,9 @@
-// Reads JSON and remembers where each value stands, so that every fault of a config file can be
-// shown with its line and column. JSON.parse names no position for many faults, and takes doubled
-// keys in silence.
+// Parses JSON and records each value's position, so that config errors can show a line and column. JSON.parse
+// gives no position for many errors, and silently accepts duplicate keys.
 import { type JSONPath, type JSONVisitor, printParseErrorCode, visit } from "jsonc-parser";
 import { WELL_FORMED_RULE } from "../../contract/input/text-rule.js";
 
-/** Place in a text; both count from 1. */
+/** A position in a text. Both fields are 1-based. */
 export interface Position {
   readonly line: number;
   readonly column: number;
@@ -12,11 +11,11 @@ export interface Position {
 
 export interface JsonSource {
   readonly value: unknown;
-  /** Place of each value, by its path joined with "."; the whole text is "". */
+  /** The position of each value, keyed by its dot-separated path. The root is "". */
   readonly positions: ReadonlyMap<string, Position>;
 }
 
-/** Thrown by parseJson: the text is not JSON, or names a key twice. */
+/** Thrown by parseJson for invalid JSON or a duplicate key. */
 export class JsonSyntaxError extends Error {
   override readonly name = "JsonSyntaxError";
   constructor(

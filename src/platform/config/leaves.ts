@@ -1,20 +1,20 @@
-// The leaves of the configuration, read off the schema: path, type, bounds and words of each. The
-// environment and the fault messages are built on this one list.
+// Derives the list of settings from the schema, with the path, type, range and description of each. Environment
+// variables and error messages are built from this list.
 import { z } from "zod";
 import { configSchema } from "./schema.js";
 
-/** A value of the configuration that is no section. */
+/** A single setting, as opposed to a section. */
 export interface ConfigLeaf {
   readonly path: readonly string[];
   readonly type: "integer" | "number" | "string" | "boolean" | "list" | "object";
   readonly description?: string;
-  /** What may stand here, in words: "an integer from 1 to 65535". */
+  /** Describes the valid values: "an integer from 1 to 65535". */
   readonly accepts: string;
   /** The values of an enumeration; empty for other leaves. */
   readonly choices: readonly string[];
 }
 
-/** The JSON Schema of the config file, as docs/cluster.config.schema.json holds it. */
+/** The JSON Schema of the config file, as published in docs/cluster.config.schema.json. */
 export function configJsonSchema(): z.core.JSONSchema.BaseSchema {
   return {
     title: "taskmesh cluster.config.json",
@@ -25,12 +25,12 @@ export function configJsonSchema(): z.core.JSONSchema.BaseSchema {
 /** Every leaf, in the order of the schema. */
 export const configLeaves: readonly ConfigLeaf[] = collect(configJsonSchema(), []);
 
-/** Names of the keys that may stand in the section at `path`; empty if it is none. */
+/** The valid keys of the section at `path`. Empty if it is not a section. */
 export function keysOf(path: readonly string[]): readonly string[] {
   return Object.keys(schemaAt(path)?.properties ?? {});
 }
 
-/** The value at `path`, below names of its user's choice, too; undefined for a section and what is unknown. */
+/** The setting at `path`, which may include user-chosen keys. Undefined for a section or an unknown path. */
 export function leafAt(path: readonly string[]): ConfigLeaf | undefined {
   const node = schemaAt(path);
   return node === undefined || node.properties !== undefined ? undefined : collect(node, path)[0];

@@ -1,4 +1,4 @@
-// A task as a story: accepted, given to a node, failed, given to another, done; and how long it waited between.
+// Builds and renders a task's history: its acceptance, each attempt, its outcome, and the waits in between.
 import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
@@ -7,12 +7,12 @@ import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 
 export interface Chapter {
-  /** As `StateMark` takes it; null for what is no state. */
+  /** A `StateMark` state. Null if the chapter has none. */
   readonly state: string | null;
   readonly title: string;
-  /** When it began, ms since 1970. */
+  /** Start time, in ms since the epoch. */
   readonly atMs: number;
-  /** "waited 1.2 s" before it; null where it followed at once. */
+  /** The preceding wait, such as "waited 1.2 s". Null if there was none. */
   readonly before: string | null;
   readonly lines: readonly string[];
 }
@@ -26,11 +26,11 @@ const STATE_OF_OUTCOME: Readonly<Record<string, string>> = {
   suspended: "waiting",
 };
 
-/** Shorter waits are no part of a story. */
+/** Shorter waits are not shown. */
 const MIN_WAIT_MS = 1;
 const MAX_LINE = 160;
 
-/** @param why undefined until it is known */
+/** @param why undefined until loaded */
 export function storyOf(
   task: TaskJson,
   why: WhyJson | undefined,
@@ -79,7 +79,7 @@ function attempt(
   };
 }
 
-/** How it ended, or what it does now. */
+/** The task's outcome, or its current state. */
 function lastOf(
   task: TaskJson,
   why: WhyJson | undefined,
@@ -142,7 +142,7 @@ function firstLine(error: string | null): readonly string[] {
   return line === "" ? [] : [line.slice(0, MAX_LINE)];
 }
 
-// The story of a task, drawn from left to right; where the screen is narrow from top to bottom.
+// Renders the history from left to right, or from top to bottom on narrow screens.
 
 export function Story({ chapters }: { readonly chapters: readonly Chapter[] }) {
   return (
@@ -161,10 +161,10 @@ export function Story({ chapters }: { readonly chapters: readonly Chapter[] }) {
   );
 }
 
-/** As a sentence. */
+/** Formats the message as a sentence. */
 export function sentence({ message }: Pick<ReasonJson, "message">): string {
   const text = message.trim();
-  // Ids of nodes are written small, also where a sentence begins.
+  // Node IDs stay lowercase, even at the start of a sentence.
   const first = /^n\d/.test(text) ? text.slice(0, 1) : text.slice(0, 1).toUpperCase();
   return `${first}${text.slice(1)}${/[.!?]$/.test(text) ? "" : "."}`;
 }

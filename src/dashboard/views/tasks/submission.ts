@@ -1,7 +1,10 @@
-// What the form submits: the body of `POST /tasks`, made from its fields.
+// Builds the body of `POST /tasks` from the submit form's fields.
 import { durationOf, fieldText, jsonOf } from "../form-fields.js";
 
-/** Fields beside type and data, each with its path in the body of `POST /tasks` (docs/reference/http-api.md). */
+/**
+ * The fields other than type and data. Each name is a path in the body of `POST /tasks`
+ * (docs/reference/http-api.md).
+ */
 export const OPTIONS = [
   { name: "queue", title: "Queue", hint: "default" },
   { name: "priority", title: "Priority", hint: "0 to 9, high, normal or low" },
@@ -45,7 +48,7 @@ export const OPTIONS = [
   { name: "after", title: "Runs after", hint: "comma-separated task IDs" },
 ] as const;
 
-/** Data for the types that every node has, where none was submitted yet. */
+/** Example data for the built-in types, used if no such task was submitted yet. */
 export const EXAMPLES: Readonly<Record<string, unknown>> = {
   process: "Hello World",
   sleep: { ms: 1_000 },
@@ -53,7 +56,7 @@ export const EXAMPLES: Readonly<Record<string, unknown>> = {
   cpu: { ms: 100 },
 };
 
-/** @throws Error in words for people, where the data is no JSON */
+/** @throws Error with a user-facing message if the data is not valid JSON */
 export function submissionOf(fields: FormData): Record<string, unknown> {
   const textOf = (name: string): string => fieldText(fields, name);
   const body: Record<string, unknown> = {
@@ -74,7 +77,7 @@ export function submissionOf(fields: FormData): Record<string, unknown> {
 function valueOf(option: (typeof OPTIONS)[number], text: string): unknown {
   if (option.name === "after") return text.split(/[\s,]+/).filter((id) => id !== "");
   if ("isDuration" in option) return durationOf(option.title, text);
-  // What is no number is sent as it is: the gateway's refusal names field and remedy.
+  // Send a non-number unchanged: the gateway's error names the field and the fix.
   const isNumber = "isNumber" in option || option.name === "priority";
   return isNumber && /^\d+$/.test(text) ? Number(text) : text;
 }

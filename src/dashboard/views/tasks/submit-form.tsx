@@ -1,4 +1,5 @@
-// Submits a task, with the types that living nodes handle, and what such a task was last given as an example.
+// The form that submits a task. It offers the types that live workers handle, and prefills the data from the
+// latest task of that type.
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { submissionWarnings } from "../../../contract/option-text.js";
@@ -49,7 +50,7 @@ export function SubmitForm({ moment }: { readonly moment: Moment }) {
 interface FormProps {
   readonly type: string;
   readonly types: readonly string[];
-  /** Id of a task whose data is the example. */
+  /** The ID of a task whose data prefills the form. */
   readonly like: string | null;
 }
 
@@ -129,7 +130,7 @@ function OptionField({ option }: { readonly option: (typeof OPTIONS)[number] }) 
   );
 }
 
-/** Puts the last data of the type into the field, unless somebody has written there. */
+/** Prefills the field with the type's latest data, unless the user has edited it. */
 function useExample(type: string, like: string | null) {
   const field = useRef<HTMLTextAreaElement>(null);
   const example = useRef("");

@@ -9,7 +9,7 @@ import { EditDialog, EventDialog } from "./task-dialogs.js";
 
 export function TaskActions({ task }: { readonly task: TaskJson }) {
   const { id, type, status, children, suspension } = task;
-  // A dialog stays open if the task moves on, so that nothing typed is lost.
+  // A dialog stays open if the task's status changes, so that no input is lost.
   const dialog = useSignal<"edit" | "event" | null>(null);
   const close = (): void => void (dialog.value = null);
   const canRetry = status === "dead" || status === "cancelled";

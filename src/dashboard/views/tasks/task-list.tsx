@@ -1,4 +1,4 @@
-// The tasks that the filters find, to look at one or to change many.
+// The filtered task list, for opening one task or changing many.
 import { useSignal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
 import type { TaskPage } from "../../../contract/resources/responses.js";
@@ -109,9 +109,9 @@ function NoTasks({ found: { isSearching, problem } }: { readonly found: SearchSt
   );
 }
 
-// What a row of the list tells of a task.
+// The columns of the task list.
 
-/** Of data and errors: more than fits on any screen. */
+/** Maximum length of data and errors in a row. It is more than fits on any screen. */
 const MAX_TEXT = 240;
 
 const COLUMNS: readonly Column<TaskJson>[] = [
@@ -143,7 +143,7 @@ const COLUMNS: readonly Column<TaskJson>[] = [
   { title: "ID", width: "23ch", isExtra: true, cell: ({ id }) => <Copyable text={id} /> },
 ];
 
-/** @param nowMs of the moment that is shown */
+/** @param nowMs the displayed time */
 function columnsAt(nowMs: number): readonly Column<TaskJson>[] {
   return [
     ...COLUMNS,
@@ -167,7 +167,7 @@ function says({ status, error, data }: TaskJson) {
   if (error === null || status === "completed") {
     return <span class="data-text">{JSON.stringify(data).slice(0, MAX_TEXT)}</span>;
   }
-  // "Error" alone tells nothing.
+  // Omit the uninformative name "Error".
   const name = error.name === "Error" ? "" : `${error.name}: `;
   return <span class="error-text">{`${name}${error.message}`.slice(0, MAX_TEXT)}</span>;
 }
@@ -179,16 +179,16 @@ function ranFor({ status, startedAt, finishedAt }: TaskJson, nowMs: number): str
   return finishedAt === null ? "" : formatSpan(Date.parse(finishedAt) - startMs);
 }
 
-// The tasks that a filter finds, for a view: asked of the gateway, and kept for stepping back in time.
+// Runs the search for a filter, and caches the results for stepping back in time.
 
-/** Of each look at the list. */
+/** Rows cached from each refresh. */
 const KEPT_ROWS = 50;
 
 export interface Search {
-  /** Tells one search from another. */
+  /** Identifies the search. */
   readonly key: string;
   readonly search: TaskSearch;
-  /** Now, or at the moment in the past that is looked at. */
+  /** The results at the displayed moment. */
   readonly found: SearchState;
 }
 

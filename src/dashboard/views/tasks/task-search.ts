@@ -1,35 +1,35 @@
-// The tasks that a filter finds, loaded as far as they are looked at. At the top of the list it is kept as the
-// mesh has it; further down the rows that are seen are, and nothing moves them away.
+// Loads the tasks that match a filter incrementally as the user scrolls. At the top of the list, it follows the
+// mesh live. Further down, it refreshes the visible rows in place.
 import { signal } from "@preact/signals";
 import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 
-/** Rows of one step, some eight screens of them. */
+/** Rows per page, about eight screens. */
 const PAGE = 200;
-/** Loaded before they are seen. */
+/** Rows to preload beyond the visible ones. */
 const AHEAD = 120;
-/** Between two looks at the same rows, in ms; a search that takes long is repeated after so many times that. */
+/** Minimum interval between refreshes. A slow search waits `PAUSE_PER_SEARCH` times its own duration. */
 const PAUSE_MS = 1_000;
 const PAUSE_PER_SEARCH = 5;
 
 export type Order = "newest" | "oldest";
 
 export interface PageQuery {
-  /** Lets the search begin at a time, in place of its filter's own. */
+  /** Overrides the filter's upper time limit. */
   readonly to?: string;
   readonly cursor?: string;
   readonly limit: number;
 }
 
-/** Asks for a page of the tasks that are searched for. Rejects with an Error in words for people. */
+/** Fetches a page of results. Rejects with a user-facing Error. */
 export type Ask = (query: PageQuery, signal: AbortSignal) => Promise<TaskPage>;
 
 export interface SearchState {
   readonly rows: readonly TaskJson[];
   readonly isSearching: boolean;
-  /** Tasks that were looked through. */
+  /** Number of tasks scanned. */
   readonly searched: number;
-  /** Whether there are no others behind the rows. */
+  /** Whether all matching rows are loaded. */
   readonly isWhole: boolean;
   readonly problem: string | null;
 }
@@ -47,7 +47,7 @@ export class TaskSearch {
   readonly #ask: Ask;
   readonly #order: Order;
   readonly #ended = new AbortController();
-  /** By the id of a row: the cursor that gives the rows from it on. */
+  /** Maps a row's ID to the cursor of the page that starts with it. */
   readonly #cursors = new Map<string, string>();
   #nextCursor: string | null = null;
   #seen = { first: 0, end: 0 };
@@ -62,7 +62,7 @@ export class TaskSearch {
     this.#order = order;
   }
 
-  /** The mesh has changed, or is looked at for the first time. */
+  /** Schedules a refresh. Called on first display and whenever the mesh changes. */
   changed(): void {
     this.#isOld = true;
     this.#goOn();
@@ -73,13 +73,13 @@ export class TaskSearch {
     this.#ended.abort();
   }
 
-  /** Tells which rows are looked at. */
+  /** Sets the range of visible rows. */
   seen(first: number, end: number): void {
     this.#seen = { first, end };
     this.#goOn();
   }
 
-  /** Looks again at once: tasks were changed from here. */
+  /** Refreshes immediately, after this page has changed tasks. */
   again(): void {
     this.#isOld = true;
     this.#isUrgent = true;
@@ -93,7 +93,7 @@ export class TaskSearch {
     const waitMs = this.#isUrgent ? 0 : this.#notBeforeMs - performance.now();
     const isDue = this.#isOld && waitMs <= 0;
     clearTimeout(this.#timer);
-    // What was refused is tried again when the mesh has changed.
+    // A failed load is retried when the mesh changes.
     if (wantsMore && (problem === null || isDue)) void this.#do(() => this.#more());
     else if (isDue) void this.#do(() => this.#lookAgain());
     else if (this.#isOld) this.#timer = setTimeout(() => this.#goOn(), waitMs);
@@ -118,7 +118,9 @@ export class TaskSearch {
     this.#goOn();
   }
 
-  /** Adds the next rows, those of each answer at once: where few match, a search takes many. */
+  /**
+   * Loads more rows. Each response is shown immediately, because a search with few matches takes many calls.
+   */
   async #more(): Promise<void> {
     this.#change({ isSearching: true });
     const wanted = this.state.peek().rows.length + PAGE;
@@ -141,17 +143,17 @@ export class TaskSearch {
     return this.#seen.first === 0 ? this.#lookAtTop() : this.#lookAtSeen();
   }
 
-  /** The list from its beginning; what was loaded behind that is loaded again when it is looked at. */
+  /** Reloads the first page. Later pages are dropped, and reloaded when they become visible. */
   async #lookAtTop(): Promise<void> {
     const { rows, nextCursor, searched } = await this.#walk(null, PAGE);
-    // Somebody has scrolled on meanwhile: what is looked at stays.
+    // The user has scrolled in the meantime, so keep the visible rows.
     if (this.#seen.first > 0) return;
     this.#cursors.clear();
     this.#nextCursor = nextCursor;
     this.#change({ rows, searched, isWhole: nextCursor === null });
   }
 
-  /** The rows that are seen, in their place. */
+  /** Refreshes the visible rows in place. */
   async #lookAtSeen(): Promise<void> {
     const { rows } = this.state.peek();
     let start = Math.min(this.#seen.first, rows.length - 1);
@@ -159,7 +161,7 @@ export class TaskSearch {
     const first = rows[start];
     if (first === undefined) return;
     const cursor = this.#cursors.get(first.id) ?? null;
-    // What was submitted since does not push them away.
+    // Pin the upper time limit, so that newer tasks do not push these rows away.
     const isHeld = cursor === null && this.#order === "newest";
     const to = new Date(Date.parse(first.createdAt) + 1).toISOString();
     const wanted = this.#seen.end - start;
@@ -197,7 +199,7 @@ export class TaskSearch {
   }
 }
 
-/** `more` behind `rows`, without those that are there already: tasks may change their place between two looks. */
+/** Appends `more` to `rows` without duplicates, which occur if tasks move between fetches. */
 function joined(rows: readonly TaskJson[], more: readonly TaskJson[]): readonly TaskJson[] {
   const ids = new Set(rows.map(({ id }) => id));
   return [...rows, ...more.filter(({ id }) => !ids.has(id))];

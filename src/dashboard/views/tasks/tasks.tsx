@@ -1,4 +1,4 @@
-// Tasks: the list, one of them, or the form that submits one.
+// The tasks view: the list, a single task, or the submit form.
 import type { Moment } from "../../state/history.js";
 import { currentRoute } from "../../state/route.js";
 import { SubmitForm } from "./submit-form.js";
@@ -6,7 +6,7 @@ import { TaskList } from "./task-list.js";
 import { OneTask } from "./one-task.js";
 import "./tasks.css";
 
-/** In place of an id. */
+/** The route ID of the submit form. */
 const NEW = "new";
 
 export function Tasks({ moment }: { readonly moment: Moment }) {

@@ -1,11 +1,11 @@
-// The types of task that some living node handles.
+// The task types that live workers handle.
 import type { WorkersJson } from "../../../contract/resources/cluster.js";
 import { useResponse } from "../../state/responses.js";
 
-/** They change when a node joins or leaves. */
+/** The types change only when a worker joins or leaves. */
 const SELDOM = { pauseMs: 5_000 };
 
-/** In alphabetical order; none before they are known. */
+/** In alphabetical order. Empty until loaded. */
 export function useTypes(): readonly string[] {
   const workers = useResponse<WorkersJson>("workers", SELDOM).data?.workers ?? [];
   const living = workers.filter(({ state }) => state !== "lost");

@@ -1,4 +1,4 @@
-// One worker: what it runs and can run, and what held it up.
+// Details of one worker: its running tasks, its types, and any stalls or handler problems.
 import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
 import type { FrameNode } from "../../../contract/resources/overview.js";
 import { Copyable } from "../../pieces/copyable.js";

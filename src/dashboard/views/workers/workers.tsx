@@ -1,5 +1,5 @@
-// Who runs tasks: slots, lease, what each node has done, and taking one out of work gently. The example to
-// follow for other views (docs/internals/dashboard.md).
+// The workers view: each worker's slots, lease and totals, with an action to drain it. It is the model for
+// other views (docs/internals/dashboard.md).
 import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
 import type { FrameNode } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
@@ -18,7 +18,7 @@ import { ExternalWorkerFacts, processOf, stateOf } from "./external.js";
 import { Troubles } from "./troubles.js";
 import { Worker } from "./worker.js";
 
-// What a worker runs and has done: columns of the nodes and of workers in processes of their own alike.
+// Columns shared by nodes and external workers.
 
 export type Worked = Pick<WorkerJson, "running" | "concurrency" | "completed" | "failed">;
 
@@ -129,7 +129,7 @@ async function drain({ id, running }: FrameNode): Promise<void> {
   if (isSure) await doAndTell(call("POST", `workers/${id}/drain`), () => `${id} is draining.`);
 }
 
-// Workers in processes of their own, which are no nodes: by whom they are attached, and what they run.
+// The table of external workers, with the node that each is connected to and what it runs.
 
 const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
   { title: "Worker", width: "minmax(12ch, 30ch)", cell: ({ id }) => <Copyable text={id} /> },
@@ -156,7 +156,7 @@ const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
   },
 ];
 
-/** Nothing where there are none. */
+/** Renders nothing if there are no external workers. */
 function ExternalWorkers({ chosen }: { readonly chosen: string | null }) {
   const { data } = useResponse<WorkersJson>("workers");
   const workers = (data?.workers ?? []).filter(({ role }) => role === "external");

@@ -1,4 +1,4 @@
-// The page of the gRPC services, made of the .proto files and the comments in them.
+// Generates the gRPC reference page from the .proto files and their comments.
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import {
@@ -16,7 +16,7 @@ const STYLE = readFileSync(new URL("./page.css", import.meta.url), "utf8");
 /** Allows the page's inline style sheet and no other. */
 export const STYLE_POLICY = `style-src 'sha256-${createHash("sha256").update(STYLE).digest("base64")}'`;
 
-/** Those that clients call, in the order in which a reader needs them; nodes call the others. */
+/** The services that clients call, in reading order. The others are for nodes. */
 const FOR_CLIENTS = [
   "mesh.v1.TaskService",
   "mesh.v1.QueueService",
@@ -163,7 +163,7 @@ function otherService(service: DescService): Field {
   return { name: service.typeName, type: html`${names}`, description };
 }
 
-/** What the fields of requests and answers are made of, by name. */
+/** The types that requests and responses refer to, sorted by name. */
 function typesBehind(services: readonly DescService[]): readonly Type[] {
   const found = new Set<Type>();
   const visit = ({ fields }: DescMessage): void => {

@@ -1,11 +1,11 @@
-// HTML as a template: what is put in is text, and escaped, unless it is HTML itself.
+// An HTML template tag. Interpolated values are escaped unless they are `Html`.
 
-/** Text that is HTML already. */
+/** Markup that must not be escaped. */
 export class Html {
   constructor(readonly text: string) {}
 }
 
-/** What a template takes: undefined stands for nothing. */
+/** An interpolated value. Undefined renders nothing. */
 type Part = string | number | Html | undefined | readonly Part[];
 
 const ENTITIES: Readonly<Record<string, string>> = {
@@ -17,18 +17,18 @@ const ENTITIES: Readonly<Record<string, string>> = {
 };
 
 export function html(strings: TemplateStringsArray, ...parts: readonly Part[]): Html {
-  // How the template is indented is of no use to who reads the page.
+  // Strip the template's indentation.
   const texts = strings.map((text) => text.replace(/\n\s+/g, "\n"));
   return new Html(texts.map((text, at) => text + textOf(parts[at])).join(""));
 }
 
-/** Paragraphs of words, with code between backticks. */
+/** Renders paragraphs, with backticks marking code. */
 export function prose(text: string | undefined): Html {
   const paragraphs = (text ?? "").split(/\n\n+/).filter((paragraph) => paragraph !== "");
   return html`${paragraphs.map((paragraph) => html`<p>${inline(paragraph)}</p>`)}`;
 }
 
-/** Words with code between backticks. */
+/** Renders inline text, with backticks marking code. */
 function inline(text: string): readonly Part[] {
   return text.split("`").map((part, at) => (at % 2 === 0 ? part : html`<code>${part}</code>`));
 }
