@@ -1,4 +1,4 @@
-// The children of one run of a handler: their identities, and waiting for them.
+// Identifies, submits and waits for the children of one run of a handler.
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import { ChildEvidence, REJECTED_CHILD } from "./child-evidence.js";
@@ -28,21 +28,24 @@ type Digests = Record<string, string | undefined>;
 interface Outcome extends ChildCounts {
   /** For descendants: the log index at which they were counted, and the number of direct children. */
   readonly tree?: { readonly index: number | undefined; readonly children: number };
-  /** How often the wait has ended again, with other counts. */
+  /** How many times the wait has finished again with different counts. */
   readonly revision?: number;
 }
 
-/** Stored when a wait is over, so that its replay does not see the children submitted after it. */
+/** Stored when a wait finishes, so that its replay does not see the children submitted after it. */
 interface Checkpoint extends Outcome {
   /** The children up to these positions exist, so a replay need not send them again. */
   readonly positions?: Positions | undefined;
-  /** The calls of `ctx.submit` outside steps that the wait covered, if `positions` cannot say. */
+  /** The calls of `ctx.submit` outside steps that the wait covered. Used if positions are not exact. */
   readonly calls?: Positions | undefined;
   /** By type, the joined digests of the data of the children without a key since the previous wait. */
   readonly data?: Digests | undefined;
   /** Digests of the keys since the previous wait. */
   readonly keys?: readonly string[] | undefined;
-  /** When the wait started, since the handler was called. Only if every step so far had a stored outcome. */
+  /**
+   * When the wait started, relative to the start of the handler. Set only if every earlier step had a stored
+   * outcome.
+   */
   readonly aloneAfterMs?: number | undefined;
 }
 
@@ -52,13 +55,16 @@ interface ChildCall extends Submission {
   readonly scope: StepScope | undefined;
 }
 
-/** A deploy has removed a child before a wait that is over, so the checkpoints' positions are wrong. */
+/** Marks that a deploy removed a child before a finished wait, so the checkpoints' positions are wrong. */
 const REMOVED_CHILD = "removed-child";
 /** The markers of unfinished waits must leave room for the rest of the record. */
 const MAX_MARKED_WAITS = 100;
 /** More would not fit into a checkpoint. */
 const MAX_CHECKPOINT_KEYS = 50_000;
-/** Bounds the digests of data in a task's record. Later children before a passed wait keep their positions. */
+/**
+ * Limits the data digests in a task's record. Further children before a passed wait are matched by position
+ * alone.
+ */
 const MAX_DIGESTS = 10_000;
 const DIGEST_LENGTH = 4;
 const COUNTS = ["total", "completed", "dead", "cancelled"] as const;
@@ -105,7 +111,7 @@ export class Children {
     if (typeof type !== "string") throw new TypeError("type must be a string");
     if (key !== undefined && typeof key !== "string") throw new TypeError("key must be a string");
     const wereExact = this.#arePositionsExact;
-    // Until the arguments have turned out to be valid.
+    // Stays false if the arguments are invalid.
     this.#arePositionsExact = false;
     const position = key === undefined ? this.#nextPosition(scope, type) : Infinity;
     const request: ChildRequest = {
@@ -160,7 +166,7 @@ export class Children {
         : this.#replay(stored));
       const { total, completed, dead, cancelled } = outcome;
       if (completed + dead + cancelled < total) {
-        // It shows a replay which children came before this wait.
+        // The marker shows a replay which children came before this wait.
         if (stored === undefined && needsMarker) await this.#mark(`waiting:${number}`);
         needsMarker = false;
         return undefined;
@@ -188,7 +194,7 @@ export class Children {
     return Object.entries(calls).some(([type, count = 0]) => count < (positions[type] ?? 0));
   }
 
-  /** Without such a marker, only a check is lost. */
+  /** Best effort. A missing marker only disables a check. */
   async #mark(name: string): Promise<void> {
     const { log, isProbe } = this.#run;
     if (isProbe || log.findMarker(name) !== undefined) return;
@@ -218,7 +224,8 @@ export class Children {
   async #replay({ value: stored, position }: Positioned<Checkpoint>): Promise<Outcome> {
     if (stored.completed === stored.total) return stored;
     if (stored.tree === undefined) return this.#recountChildren(stored);
-    // Other counts could lead to another branch, which is safe only if the handler has not acted on these.
+    // Different counts could lead to another branch, which is safe only if the handler has not acted on the
+    // stored ones.
     const hasActed = this.#run.log.steps.slice(position + 1).some(({ fence }) => fence !== 0);
     if (hasActed || this.#run.isProbe) return stored;
     const current = await this.#count(true);
@@ -245,7 +252,7 @@ export class Children {
 
   async #sendFromStep(call: ChildCall): Promise<ChildTask> {
     const hold = this.#holdForWait(call.request);
-    // It is not tracked meanwhile, because that would block an earlier wait.
+    // The submission is not tracked while it is held, because that would block an earlier wait.
     if (hold !== undefined) await hold;
     return this.#track(this.#submit(call));
   }
@@ -332,7 +339,7 @@ export class Children {
     return this.#mesh.submit({ ...request, child, ...(exists && { dataJson: "", exists }) });
   }
 
-  /** Undefined for a child with a key, and if nothing can have submitted it before. */
+  /** Undefined if the child has a key, or if nothing can have submitted it before. */
   #matchingFor({ request, scope, position }: ChildCall): ChildMatching<ChildCall> | undefined {
     if (position === Infinity) return undefined;
     if (scope !== undefined && !this.#firstScopes.has(scope.name))
@@ -362,7 +369,7 @@ export class Children {
     return never();
   }
 
-  /** Whether the wait is over and did not cover the child. */
+  /** Whether the wait has finished without covering the child. */
   #isNewBefore(wait: number, request: ChildRequest, position: number): boolean {
     const checkpoint = this.#checkpoint(wait);
     if (checkpoint === undefined) return false;

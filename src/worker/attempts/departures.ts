@@ -1,5 +1,5 @@
-// Recognizes that a replay departs from its record: the handler starts new work although an earlier run
-// made other calls at that point. The cause is a deploy, or code that depends on something unrecorded.
+// Detects that a replay departs from its record: the handler starts new work although an earlier run made other
+// calls at that point. The cause is a deploy, or code that depends on something unrecorded.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { StepKind } from "../../gen/mesh/v1/steps.js";
 import { type Call, type CallRecord, labelFor } from "./call-record.js";
@@ -9,17 +9,20 @@ import type { Turn } from "./turns.js";
 
 export const RESTORE_CODE = "Restore the earlier code, or cancel the task and submit it again";
 
-/** Every deploy that adds a step costs this delay once, so a longer run is not repeated at its pace. */
+/**
+ * Longer runs are not replayed at their original pace, because every deploy that adds a step costs this delay
+ * once.
+ */
 const MAX_PACED_MS = 60_000;
 
 export interface RecordedCall {
   readonly step: StoredStep;
   readonly label: string;
-  /** How often the handler had used the label with this call. */
+  /** How many times the handler had used the label, including this call. */
   readonly count: number;
 }
 
-/** The steps and waits of the handler that the record has, by position. */
+/** The handler's recorded steps and waits, by position. */
 export function recordedCalls(log: StepLog): RecordedCall[] {
   const waits = ["waiting:", "children:"].flatMap((prefix) =>
     Array.from(log.markers(prefix), ([number, step]) => ({
@@ -45,12 +48,12 @@ export function recordedCalls(log: StepLog): RecordedCall[] {
 export class Departures {
   readonly #log: StepLog;
   readonly #calls: CallRecord;
-  /** Those that the handler may not have repeated yet, by position. */
+  /** Recorded calls that the handler may not have repeated yet, by position. */
   readonly #recorded: RecordedCall[];
   readonly #byLabel: ReadonlyMap<string, StoredStep>;
   /** By the fence of each paced run: the position up to which it is paced, and its clock's offset. */
   readonly #paced = new Map<number, { readonly to: number; offsetMs?: number }>();
-  /** By fence, when the first outcome of that run which has been delivered had started. */
+  /** By fence, the start time of that run's first delivered step. */
   readonly #firstStartsMs = new Map<number, number>();
   /** A paced replay has departed too, so the code has changed. */
   #hasPaceFailed = false;
@@ -93,7 +96,10 @@ export class Departures {
       this.#firstStartsMs.set(step.fence, step.startedAtMs);
   }
 
-  /** For a departure after this outcome: up to where the original pace is worth trying, if it is. */
+  /**
+   * For a departure after this outcome, the position up to which to retry at the original pace. Undefined if
+   * that would not help.
+   */
   positionToPace(after: Turn): number | undefined {
     const step = this.#expectedAfter(after)?.step;
     if (step === undefined) return undefined;

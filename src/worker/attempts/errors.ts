@@ -1,4 +1,4 @@
-// What can be wrong with a module of the user's task types.
+// Errors in loading the user's handler module.
 
 export type UserModuleErrorCode =
   /** No file at that path. */
@@ -8,11 +8,11 @@ export type UserModuleErrorCode =
   /** It threw, or did not parse, while it was loaded. */
   | "failed_to_load"
   | "no_default_export"
-  /** The default export is no object of type names to handlers. */
+  /** The default export is not an object that maps type names to handlers. */
   | "not_an_object"
-  /** The value of one type is, and has, no function; `type` names it. */
+  /** A type's value is not a function and has no handler function. `type` names it. */
   | "not_a_function"
-  /** What is said of one type beside its handler is wrong; `type` names it. */
+  /** A type has an invalid option. `type` names it. */
   | "bad_option"
   /** A type's name is empty or too long; `type` names it. */
   | "bad_type_name";
@@ -24,7 +24,7 @@ export class UserModuleError extends Error {
   constructor(
     readonly code: UserModuleErrorCode,
     readonly path: string,
-    /** What is wrong, without its path. */
+    /** The problem, without the path. */
     readonly reason: string,
     options: { readonly type?: string; readonly cause?: unknown } = {},
   ) {

@@ -1,5 +1,5 @@
-// Runs the tasks that were assigned to this node, so many at a time, and says how each ended. It
-// holds no lease and knows no leader: who tells it to abort decides why.
+// Runs this node's assigned tasks with limited concurrency and reports their outcomes. It knows nothing of
+// leases or leaders. Its caller decides when to abort.
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import { Attempt, type AttemptOwner, type AttemptTimes, type TaskAssignment } from "./attempt.js";
@@ -17,13 +17,16 @@ import { isLate, StartLimitTimer } from "./start-limit.js";
 import type { WakeListener } from "./wake-listener.js";
 import { KEY_HOLD_MS, MAX_PREFETCH, UNSTARTED } from "../../contract/worker-protocol.js";
 
-/** Assignments that wait for a slot, per slot; past it one is handed back. */
+/** Maximum waiting assignments per slot. Further ones are handed back. */
 export const MAX_WAITING_PER_SLOT = 4;
 
 /**
- * Invariants: a task id is running or waiting at most once, with its highest fence; running <= capacity;
- * a slot is free as soon as its attempt is settled or aborted, even where the handler goes on. A task
- * whose type runs in threads waits for a thread, too, and others overtake it.
+ * Invariants:
+ * - A task ID is running or waiting at most once, with its highest fence.
+ * - running <= capacity.
+ * - A slot is free as soon as its attempt is settled or aborted, even if the handler continues.
+ *
+ * A task that needs a thread also waits for a free one, and other tasks may overtake it.
  */
 export class Executor {
   readonly #options: ExecutorOptions;
@@ -31,9 +34,9 @@ export class Executor {
   readonly #nowMs: () => number;
   readonly #owner: AttemptOwner;
   readonly #running = new PassingMap<string, Attempt>();
-  /** Taken away before their handlers returned, each with the time of that. Oldest first. */
+  /** Aborted attempts whose handlers have not returned, with their abort times. Oldest first. */
   readonly #aborted = new Map<Attempt, number>();
-  /** In the order of arrival. */
+  /** In arrival order. */
   readonly #waiting = new PassingMap<string, TaskAssignment>();
   readonly #startLimit = new StartLimitTimer(
     () => this.#waiting.values(),
@@ -48,7 +51,7 @@ export class Executor {
   #scheduled: NodeJS.Immediate | undefined;
   #stopping: Promise<void> | undefined;
   #onIdle: (() => void) | undefined;
-  /** Of a stop that waits for handlers. */
+  /** Set while `stop` waits for handlers. */
   #giveUpAfter: ((graceMs: number) => void) | undefined;
 
   constructor(options: ExecutorOptions) {
@@ -78,7 +81,7 @@ export class Executor {
     }
   }
 
-  /** Attempts that are passed to their places at a time. */
+  /** Maximum attempts passed to their places at a time. */
   get #capacity(): number {
     return this.#slots + (this.#options.hostEnforcesSlots === true ? MAX_PREFETCH : 0);
   }
@@ -95,9 +98,9 @@ export class Executor {
   }
 
   /**
-   * Takes an assignment; its handler starts in a later turn of the event loop, so that a handler
-   * that works synchronously does not hold up whoever hands out assignments. One that is known
-   * already is ignored; one with a higher fence supersedes the older run of the same task.
+   * Accepts an assignment. Its handler starts in a later event loop iteration, so that a synchronous handler
+   * does not block the caller. A duplicate is ignored, and a higher fence supersedes the older run of the same
+   * task.
    */
   run(assignment: TaskAssignment): void {
     const { taskId, fence } = assignment;
@@ -116,7 +119,7 @@ export class Executor {
     this.#schedule();
   }
 
-  /** Takes one task away. False where it is not here with this fence. Nothing is reported. */
+  /** Aborts one task without reporting it. Returns false if it is not here with this fence. */
   abort(taskId: string, fence: number, reason: TakenAway): boolean {
     if (this.#waiting.get(taskId)?.fence === fence) {
       this.#waiting.delete(taskId);
@@ -149,7 +152,7 @@ export class Executor {
       this.#waiting.delete(taskId);
       this.#handBack(assignment, UNSTARTED);
     }
-    // A host may not have read yet that an attempt was aborted.
+    // A host may not have received the abort yet.
     const placed = this.#placed().filter(({ assignment }) => isRecalled(assignment));
     await Promise.all(placed.map((attempt) => attempt.recall()));
   }
@@ -167,7 +170,7 @@ export class Executor {
     return [...this.#running.values(), ...this.#aborted.keys()];
   }
 
-  /** Takes every task away, such as when the lease is lost; returns how many there were. */
+  /** Aborts every task, for example when the lease is lost, and returns their number. */
   abortAll(reason: TakenAway): number {
     const held = this.assignments();
     for (const { taskId, fence } of held) this.abort(taskId, fence, reason);
@@ -175,9 +178,9 @@ export class Executor {
   }
 
   /**
-   * Takes no more work, hands back what waits, lets the handlers finish for `graceMs`, then aborts
-   * those that are left and hands them back. Resolves when nothing runs; a second call can only
-   * shorten the grace, and resolves with the first.
+   * Stops taking tasks and hands back waiting ones. Running handlers get `graceMs` to finish, and are then
+   * aborted and handed back. Resolves when nothing is running. A second call can only shorten the grace period,
+   * and resolves with the first.
    */
   stop(graceMs: number): Promise<void> {
     if (this.#stopping === undefined) this.#stopping = this.#stop(graceMs);
@@ -185,7 +188,7 @@ export class Executor {
     return this.#stopping;
   }
 
-  /** What runs and waits here. */
+  /** The running and waiting assignments. */
   assignments(): readonly TaskAssignment[] {
     return [
       ...[...this.#running.values()].map((attempt) => attempt.assignment),
@@ -299,7 +302,10 @@ export class Executor {
     return taskType.place === "node" ? undefined : this.#options.places[taskType.place];
   }
 
-  /** What waits for a place that starts nothing for a while, or has lost its handler, another node may run. */
+  /**
+   * Hands back tasks whose place is unavailable or whose handler was removed, so that another node can run
+   * them.
+   */
   #placeChanged(): void {
     for (const [taskId, assignment] of this.#waiting) {
       const refusal = this.#rejectionOfType(assignment.type);
@@ -338,7 +344,7 @@ export class Executor {
     this.#report(attempt.assignment, attempt.times, outcomeOf(result));
   }
 
-  /** @param times default: the handler was not run */
+  /** @param times omitted if the handler did not run */
   #handBack(assignment: TaskAssignment, reason: string, times?: AttemptTimes): void {
     const value = times === undefined && assignment.startByMs !== undefined ? UNSTARTED : reason;
     const reported = times ?? { startedAtMs: 0, finishedAtMs: this.#nowMs() };
@@ -353,7 +359,7 @@ export class Executor {
     this.#options.report({ taskId, fence, ...times, outcome });
   }
 
-  /** Frees the slot of an attempt that is over. */
+  /** Frees the slot of a finished attempt. */
   #release(attempt: Attempt): void {
     const { taskId } = attempt.assignment;
     if (this.#running.get(taskId) !== attempt) return;
@@ -376,16 +382,15 @@ function outcomeOf(result: AttemptResult): TaskReport["outcome"] {
   }
 }
 
-// What an executor is given, and what it tells.
 
-/** Why the mesh takes a task away from this node; only a result after a lost lease is still reported. */
+/** Why the mesh revokes a task from this node. Only a result after a lost lease is still reported. */
 export type TakenAway = Extract<
   AbortReason,
   "cancelled" | "deadline-exceeded" | "lease-lost" | "superseded"
 >;
 
 export interface ExecutorOptions {
-  /** Handlers that run at a time. */
+  /** Maximum concurrent handlers. */
   readonly slots: number;
   /**
    * All types run in a host that limits itself to `slots`. Prefetched tasks then wait there, so that a free
@@ -395,18 +400,21 @@ export interface ExecutorOptions {
   readonly handlers: HandlerRegistry;
   /** For the types that do not run in the node's own thread. Closed when the executor has stopped. */
   readonly places: Readonly<Record<"thread" | "host", HandlerPlace>>;
-  /** Called once for each assignment that was not taken away, in the order of ending. */
+  /** Called once for each assignment that was not revoked, in the order in which they finish. */
   readonly report: (report: TaskReport) => void;
-  /** Called at most every 200 ms and task, and once more at the end of an attempt. */
+  /** Called at most every 200 ms per task, and once more at the end of an attempt. */
   readonly progress?: (taskId: string, fence: number, percent?: number, data?: string) => void;
   /**
-   * Asked before each handler is started: the one before may have held up the event loop. Where it is
-   * false the waiting assignments stay until `abort`. Default: yes.
+   * Checked before each handler starts, because the previous one may have blocked the event loop. If it returns
+   * false, waiting assignments stay until `abort`. Default: true.
    */
   readonly mayStart?: () => boolean;
   /** Called for each line that a handler writes. */
   readonly line?: (assignment: TaskAssignment, line: LogLine) => void;
-  /** Does what handlers ask of the mesh, until `signal` is aborted; never rejects. Default: it is refused. */
+  /**
+   * Performs handlers' mesh requests until `signal` is aborted. Never rejects. Default: every request is
+   * rejected.
+   */
   readonly ask?: (
     assignment: TaskAssignment,
     request: MeshRequest,

@@ -1,5 +1,5 @@
-// Where handlers run, other than the executor's own thread: a handler host, the thread pool or the
-// application's thread.
+// The interface of the places where handlers run outside the executor's thread: a handler host, the thread pool
+// or the application's thread.
 import { EventEmitter } from "node:events";
 import type { AttemptListener, TaskAssignment } from "./attempt.js";
 import { type AttemptResult, givenBack } from "./outcome.js";
@@ -10,7 +10,7 @@ import type { SuspendedRun } from "./wake-listener.js";
 export interface PlacedAttempt {
   readonly assignment: TaskAssignment;
   readonly maxResultBytes: number;
-  /** Once it is given, only a result counts, and only if the lease was lost. */
+  /** After a stop order, only a result is reported, and only if the reason was a lost lease. */
   readonly order: StopOrder;
   readonly listener: AttemptListener;
 }
@@ -41,7 +41,7 @@ export interface HandlerPlace {
 
 const NO_CAPACITY = "the node has no capacity for the task";
 
-/** No handler runs here. */
+/** A place that runs no handlers. */
 export const NOWHERE: HandlerPlace = {
   // Executors share this place, and it must not collect their listeners.
   get events() {

@@ -1,10 +1,10 @@
-// Which types a node handles, and where each runs. The user's change where newer code of theirs is taken up.
+// Maps the task types that a node handles to their places. User types change when handler code is reloaded.
 import { BUILTIN_TYPES } from "./builtin-handlers.js";
 import type { TaskHandler } from "./handler.js";
 
 /**
- * Where a type runs. In the node's own thread: what is known to hold nothing up. In a thread of its
- * own: what keeps the processor busy. In the handler host: whatever else is the user's.
+ * Where a type runs. Handlers known not to block run in the node's thread, CPU-bound ones in their own thread,
+ * and all other user handlers in the handler host.
  */
 export type RegisteredType =
   { readonly place: "node"; readonly handler: TaskHandler } | { readonly place: "thread" | "host" };
@@ -16,11 +16,11 @@ export interface HandlerRegistry {
 }
 
 export interface RenewableRegistry extends HandlerRegistry {
-  /** From now on these are the user's types. */
+  /** Replaces the user's types. */
   replaceUserTypes(userTypes: ReadonlyMap<string, RegisteredType>): void;
 }
 
-/** The built-in types and the user's; a type of the user's replaces a built-in of the same name. */
+/** Combines the built-in and user types. A user type overrides a built-in of the same name. */
 export function createHandlerRegistry(
   userTypes: ReadonlyMap<string, RegisteredType> = new Map(),
   { builtinTypes }: { readonly builtinTypes: boolean } = { builtinTypes: true },

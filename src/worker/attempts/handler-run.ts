@@ -1,5 +1,5 @@
-// One run of a handler and its middleware. A suspension unwinds the middleware and ends the attempt, but
-// leaves the handler where it is, so that a later attempt can continue it.
+// One run of a handler and its middleware. A suspension unwinds the middleware and ends the attempt, but leaves
+// the handler pending, so that a later attempt can continue it.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { AwaitedCalls } from "./awaited-calls.js";
 import { Children } from "./children.js";
@@ -40,7 +40,10 @@ const levels = new AsyncLocalStorage<{ readonly run: HandlerRun; readonly level:
 
 export class HandlerRun {
   #attempt: RunAttempt;
-  /** Of the first attempt. The handler keeps its signal, which follows the later ones. */
+  /**
+   * The first attempt's stop order. The handler keeps this signal, and aborts of later attempts are forwarded
+   * to it.
+   */
   readonly #order: StopOrder;
   readonly #plan: ReplayPlan | undefined;
   readonly #listener: RunListener;
@@ -72,12 +75,12 @@ export class HandlerRun {
   }
 
   get signal(): AbortSignal {
-    // Reading it looks for an order that has arrived.
+    // Reading the signal checks for a pending stop order.
     const { signal } = this.#attempt.order;
     return this.#attempt.order === this.#order ? signal : this.#order.signal;
   }
 
-  /** Undefined if the handler has not used any. */
+  /** Undefined if the handler has not used steps. */
   get usedSteps(): Steps | undefined {
     return this.#lazySteps;
   }
@@ -159,7 +162,7 @@ export class HandlerRun {
     return true;
   }
 
-  /** The attempt has its outcome. */
+  /** Called once the attempt has its outcome. */
   close(): void {
     if (this.#interruption?.kind === "suspended" && this.#interruption.isResumable) return;
     this.#lazySteps?.run.close();
@@ -170,7 +173,7 @@ export class HandlerRun {
     return this.#attempt.middleware?.length ?? 0;
   }
 
-  /** Middleware runs once per attempt, and gets the results of its first time. */
+  /** Middleware runs again in each attempt, and its repeated calls get their original results. */
   #callOnce<Value>(label: string, make: () => Promise<Value>): Promise<Value> {
     const caller = levels.getStore();
     if (caller?.run !== this || caller.level === this.#handlerLevel) return make();
@@ -209,7 +212,7 @@ export class HandlerRun {
     (outcome.isThrown ? frame.reject : frame.resolve)(outcome.value);
   }
 
-  /** Lets the innermost pending call return, without the code that it called. */
+  /** Makes the innermost pending call return without waiting for the code that it called. */
   #unwind(): void {
     const frame = this.#frame;
     this.#frame = frame?.outer;

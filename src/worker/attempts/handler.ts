@@ -1,4 +1,4 @@
-// What a task type is made of: the function that a user writes and what it is given.
+// The handler API: the function that a user writes, and its task, context and errors.
 import type { HandlerFields } from "../../contract/resources/submission.js";
 import type { ErrorJson } from "../../contract/resources/task.js";
 import { shareErrorIdentity } from "../../contract/error-identity.js";

@@ -1,15 +1,15 @@
-// What a handler says with `ctx.log`, within bounds: a line that travels between threads and nodes.
+// Builds size-limited `ctx.log` lines that can be sent between threads and nodes.
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import type { TaskLog } from "./handler.js";
 import { cutText, shortJsonOf } from "./outcome.js";
 
 export type LogLevel = keyof TaskLog;
 
-/** Most that a line may hold, message and fields together, in characters. */
+/** Maximum characters in a line's message and fields together. */
 export const MAX_LINE_LENGTH = 4_096;
-/** Lines that an attempt may write at once. */
+/** Maximum burst of lines per attempt. */
 export const LINES_AT_ONCE = 1_000;
-/** Lines a second that it may write for long. */
+/** Sustained limit on lines per second. */
 export const LINES_PER_SECOND = 200;
 
 export interface LogLine {
@@ -17,11 +17,13 @@ export interface LogLine {
   readonly atMs: number;
   readonly level: LogLevel;
   readonly message: string;
-  /** JSON text of an object; empty: none. */
+  /** JSON text of an object. Empty if there are no fields. */
   readonly fieldsJson: string;
 }
 
-/** A line cut to its bounds: the message is shortened, fields that do not fit or are no JSON are left out. */
+/**
+ * Builds a line within the size limit. Truncates the message, and omits fields that do not fit or are not JSON.
+ */
 export function logLine(atMs: number, level: LogLevel, message: unknown, fields: unknown): LogLine {
   const text = typeof message === "string" ? message : textOf(message);
   const cut = cutText(text, MAX_LINE_LENGTH);
@@ -33,7 +35,7 @@ export function logLine(atMs: number, level: LogLevel, message: unknown, fields:
   return { atMs, level, message: cut, fieldsJson: fits ? json : "" };
 }
 
-/** Runs code that is the user's: toJSON, getters, toString. */
+/** Runs user code such as toJSON, getters and toString, which may throw. */
 function textOf(value: unknown): string {
   try {
     return shortJsonOf(value) ?? String(value);
@@ -43,7 +45,7 @@ function textOf(value: unknown): string {
 }
 
 /**
- * Lets through what a task may write, as a bucket of tokens does, and counts what it holds back.
+ * A token bucket for a task's log lines, which counts the lines that it drops.
  *
  * Invariant: 0 <= tokens <= LINES_AT_ONCE.
  */
@@ -65,7 +67,7 @@ export class LineAllowance {
     return true;
   }
 
-  /** Lines that were held back since this was asked last. */
+  /** Returns and resets the number of dropped lines. */
   takeHeldBack(): number {
     const count = this.#heldBack;
     this.#heldBack = 0;

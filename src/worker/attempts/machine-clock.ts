@@ -1,10 +1,10 @@
-// The monotonic clock of the machine, which all its threads and processes read alike: each one's
-// performance.now() counts from a start of its own.
+// The machine's monotonic clock, shared by all its threads and processes. In contrast, performance.now() has a
+// different origin in each.
 import { own } from "./own-builtins.js";
 
 const NS_PER_MS = 1_000_000;
 
-/** Milliseconds since some moment of the machine's past. */
+/** Milliseconds since an arbitrary fixed point. */
 export function machineMs(): number {
   return Number(own.machineNs()) / NS_PER_MS;
 }

@@ -1,4 +1,5 @@
-// What a running handler asks of the mesh, and what it is told: plain data, as it may cross threads and processes.
+// A running handler's requests to the mesh, and their responses. Both are plain data, because they may cross
+// threads and processes.
 import { createHash } from "node:crypto";
 import {
   AttemptAborted,
@@ -53,9 +54,9 @@ export interface ChildRequest {
   readonly kind: "submit";
   readonly type: string;
   readonly dataJson: string;
-  /** `ChildOptions` without `key`; dates are text. */
+  /** `ChildOptions` without `key`. Dates are strings. */
   readonly optionsJson: string;
-  /** Tells the task from others of its type that the handler submits, in every attempt alike. */
+  /** Distinguishes the child from the handler's other children of its type. The same in every attempt. */
   readonly child: string;
   /** An earlier run submitted the child, so only its ID is needed. */
   readonly exists?: true;
@@ -83,17 +84,17 @@ export function shortDigest(text: string): string {
   return createHash("sha256").update(text).digest("base64url").slice(0, 8);
 }
 
-/** Of the tasks that the handler's task has waited for. */
+/** Requests the results of the task's dependencies. */
 export interface ResultsRequest {
   readonly kind: "results";
 }
 
 export interface StoredResult extends Omit<AwaitedResult, "result"> {
-  /** JSON text; empty: none. */
+  /** JSON text. Empty if there is no result. */
   readonly resultJson: string;
 }
 
-/** Each request has one. */
+/** Each request gets exactly one response. */
 export type MeshAnswer =
   | { readonly kind: "submitted"; readonly id: string }
   /** Null for a child that does not exist, or whose data cannot be read. */
@@ -111,16 +112,16 @@ export type MeshAnswer =
   | { readonly kind: "recorded" }
   | {
       readonly kind: "refused";
-      /** As over HTTP: docs/reference/http-api.md. */
+      /** An HTTP API error code. See docs/reference/http-api.md. */
       readonly code: string;
       readonly message: string;
-      /** Empty: none is at fault. */
+      /** The invalid field. Empty if there is none. */
       readonly field: string;
-      /** 0: not known. */
+      /** 0 if unknown. */
       readonly retryAfterMs: number;
     };
 
-/** Whoever asked is to stop: nothing is done for it any more. */
+/** The response to a request whose attempt has been aborted. */
 export const NOT_ASKED_ANY_MORE: MeshAnswer = {
   kind: "refused",
   code: "superseded",
@@ -129,10 +130,10 @@ export const NOT_ASKED_ANY_MORE: MeshAnswer = {
   retryAfterMs: 0,
 };
 
-// What a handler can ask of the mesh by its context, in whichever thread it runs: arguments are made plain data
-// here, and answers are errors or values again.
+// MeshRequests implements the context's mesh calls in the handler's thread. It converts arguments to plain
+// data, and responses to values or errors.
 
-/** Handlers may change JSON for themselves. */
+/** Captured because handlers may replace JSON.parse. */
 const parse: (text: string) => unknown = JSON.parse;
 /** Limits on an attempt's requests in flight. Further requests wait in the handler's thread, in call order. */
 const MAX_IN_FLIGHT = 256;
@@ -301,9 +302,9 @@ function isOf<Kind extends MeshAnswer["kind"]>(
   return answer.kind === kind;
 }
 
-// Requests of handlers that have gone to another thread or process and wait for their answers.
+// OpenQuestions tracks handler requests that await a response from another thread or process.
 
-/** Names a request among those of one side. */
+/** Identifies a request among those of one sender. */
 export type QuestionNumber = number;
 
 type Waiting = Pick<Map<QuestionNumber, (answer: MeshAnswer) => void>, "get" | "set" | "delete">;
@@ -312,12 +313,12 @@ export class OpenQuestions {
   readonly #waiting: Waiting;
   #last: QuestionNumber = 0;
 
-  /** @param waiting an empty map, of a realm that no handler can change where that matters */
+  /** @param waiting an empty map. Pass one from another realm if handlers could modify Map. */
   constructor(waiting: Waiting = new Map()) {
     this.#waiting = waiting;
   }
 
-  /** @param send hands the request over, under this number */
+  /** @param send sends the request with this number */
   ask(send: (question: QuestionNumber) => void): Promise<MeshAnswer> {
     this.#last += 1;
     const question = this.#last;

@@ -1,16 +1,16 @@
-// The waits of a run that are not over. The mesh ends them while the task is suspended. While a step keeps
-// the run busy they are checked here, so that a sleep or an event can win a race against that step.
+// Tracks a run's unfinished waits. The mesh completes them while the task is suspended. While a step keeps the
+// run busy they are polled here, so that a sleep or an event can win a race against that step.
 import { monotonicMs, startTimer } from "./real-time.js";
 import { keyOf, type StepStore, type StoredStep } from "./step-log.js";
 import type { OpenWait, Suspender } from "./suspender.js";
 
-/** Returns the wait's step as it is now. */
+/** Returns the current state of a wait's step. */
 export type FindStep = (step: Pick<StoredStep, "kind" | "name">) => Promise<StoredStep | undefined>;
 
 export interface WatchedWait<Outcome> extends OpenWait {
   /** By this time of `monotonicMs`, its duration has certainly passed. */
   readonly dueMs?: number | undefined;
-  /** Returns undefined if the wait is not over. */
+  /** Returns undefined if the wait has not finished. */
   readonly check: (find: FindStep, isDue: boolean) => Promise<Outcome | undefined>;
 }
 

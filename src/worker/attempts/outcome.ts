@@ -1,5 +1,5 @@
-// Turns what a handler returned or threw into what the leader is told, within bounds: whatever a
-// handler does, this neither throws nor grows.
+// Converts what a handler returned or threw into a size-limited outcome for the leader. It never throws,
+// whatever the handler does.
 import { types } from "node:util";
 import { jsonFaultOf, MAX_JSON_DEPTH, stringifyField } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -12,18 +12,18 @@ import {
 } from "../../gen/mesh/v1/task.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 
-/** Longest result, in bytes of its JSON text. */
+/** Maximum size of a result, in bytes of JSON. */
 export const DEFAULT_MAX_RESULT_BYTES = 1_048_576;
-/** Bounds of an error's texts, in characters. */
+/** Maximum lengths of an error's strings, in characters. */
 export const MAX_ERROR_NAME_LENGTH = 128;
 export const MAX_ERROR_MESSAGE_LENGTH = 4_096;
 export const MAX_ERROR_STACK_LENGTH = 8_192;
 /** Limits of the errors that an error wraps. Their names and codes are limited like its name. */
 export const MAX_WRAPPED_ERRORS = 16;
 export const MAX_WRAPPED_MESSAGE_LENGTH = 512;
-/** An error and its causes whose stacks are kept. */
+/** Maximum number of stacks kept for an error and its causes. */
 const MAX_CAUSES = 5;
-/** A longer text is not even cut: V8 would first put it together, if need be beyond the heap. */
+/** Longer strings are not truncated, because V8 would flatten them first, which could exhaust the heap. */
 export const MAX_READ_LENGTH = 16_777_216;
 const CAUSED_BY = "\ncaused by: ";
 
@@ -32,8 +32,8 @@ export type AttemptResult =
   | { readonly kind: "failure"; readonly failure: TaskFailure }
   | { readonly kind: "suspended"; readonly suspension: Suspension }
   /**
-   * The handler was not run, or was ended by something else than its own doing: another node gets the task.
-   * Lost: the handler may be what ended whatever ran it.
+   * The handler did not run, or was terminated by something else. Another node gets the task. `lost` means that
+   * the handler may have crashed its host.
    */
   | { readonly kind: "given-back"; readonly reason: string; readonly lost: boolean };
 
@@ -41,7 +41,7 @@ type ReturnedResult = Extract<AttemptResult, { readonly kind: "result" | "failur
 
 const NULL_RESULT = { kind: "result", json: "null" } as const;
 
-/** A handler's return value as JSON text; `undefined` is kept as null. */
+/** Serializes a handler's return value as JSON. `undefined` becomes null. */
 export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult {
   if ((value === undefined || value === null) && maxResultBytes >= NULL_RESULT.json.length) {
     return NULL_RESULT;
@@ -61,7 +61,7 @@ export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult
   return resultOfJson(json, maxResultBytes);
 }
 
-/** A result that came as JSON text. */
+/** Validates a result that is already JSON text. */
 export function resultOfJson(json: string, maxResultBytes: number): ReturnedResult {
   const sizeBytes = Buffer.byteLength(json);
   if (sizeBytes > maxResultBytes) {
@@ -78,8 +78,8 @@ export function resultOfJson(json: string, maxResultBytes: number): ReturnedResu
 }
 
 /**
- * Whatever a handler threw. Anything named NonRetryableError, of whichever class or none, says that
- * trying again cannot help; a number `retryAfterMs` in it, when that may. Never throws.
+ * Converts anything that a handler threw to a failure. A value named NonRetryableError is not retried,
+ * regardless of its class. A numeric `retryAfterMs` sets the retry delay. Never throws.
  */
 export function failureOf(thrown: unknown): TaskFailure & { readonly error: TaskError } {
   const error = detailedErrorOf(thrown);
@@ -88,14 +88,14 @@ export function failureOf(thrown: unknown): TaskFailure & { readonly error: Task
   return retryAfterMs === undefined ? failed : { ...failed, retryAfterMs };
 }
 
-/** Within what a wait between attempts may be; undefined where the error names no time. */
+/** The error's retry delay, clamped to the allowed range. Undefined if it has none. */
 function retryAfterOf(thrown: unknown): number | undefined {
   const ms = propertyOf(thrown, "retryAfterMs");
   if (typeof ms !== "number" || Number.isNaN(ms)) return undefined;
   return Math.round(Math.min(SUBMISSION_LIMITS.attemptMs, Math.max(0, ms)));
 }
 
-/** Whatever was thrown, in one line. Never throws. */
+/** Describes any thrown value in one line. Never throws. */
 export function describeThrown(thrown: unknown): string {
   const { name, message } = detailedErrorOf(thrown);
   return message === "" ? name : message;
@@ -106,12 +106,12 @@ export function givenBack(reason: string): AttemptResult {
   return { kind: "given-back", reason, lost: false };
 }
 
-/** The attempt ran longer than its task allows. */
+/** The failure of an attempt that exceeded its timeout. */
 export function timeoutFailure(timeoutMs: number): TaskFailure {
   return failure("timeout", `the handler did not finish within ${timeoutMs} ms`, true, true);
 }
 
-/** A failure that the node itself found. */
+/** A failure detected by the node itself. */
 export function failure(
   name: string,
   message: string,
@@ -121,10 +121,13 @@ export function failure(
   return { error: { name, message, stack: "" }, retryable, timedOut };
 }
 
-/** JSON text; undefined for a function or a symbol, which the standard library's type does not say. */
+/** Returns undefined for a function or a symbol, which the standard library's type omits. */
 const jsonOf: (value: unknown) => string | undefined = JSON.stringify;
 
-/** JSON text of what a handler hands over; `undefined` is null. @throws TypeError that names it */
+/**
+ * Serializes a value from a handler as JSON. `undefined` becomes null.
+ * @throws TypeError that includes `name`
+ */
 export function jsonText(name: string, value: unknown, maxBytes: number): string {
   const text = isLongerThan(value, maxBytes)
     ? undefined
@@ -133,7 +136,7 @@ export function jsonText(name: string, value: unknown, maxBytes: number): string
   throw new TypeError(`${name} must be JSON of at most ${maxBytes} bytes`);
 }
 
-/** JSON text to be shown; undefined, too, where there is too much of it to write down. */
+/** JSON text for display. Also undefined if the value is too large to serialize. */
 export function shortJsonOf(value: unknown): string | undefined {
   return isLongerThan(value, DEFAULT_MAX_RESULT_BYTES) ? undefined : jsonOf(value);
 }
@@ -231,7 +234,7 @@ export function taskErrorOf(thrown: unknown): TaskError {
   return { name: "NonError", message: cutText(message, MAX_ERROR_MESSAGE_LENGTH), stack: "" };
 }
 
-/** Name and message of an error, or of what is named as one is; undefined of anything else. */
+/** The name and message of an error, or of an object with a name. Undefined for anything else. */
 function namedParts(
   thrown: unknown,
 ): { readonly name: string; readonly message: string } | undefined {
@@ -242,7 +245,7 @@ function namedParts(
   return name === "" ? undefined : { name, message: message || textOf(() => shortJsonOf(thrown)) };
 }
 
-/** Of what may be a proxy, whose traps may throw. */
+/** The value may be a proxy whose traps throw. */
 function isError(thrown: object): boolean {
   try {
     return thrown instanceof Error || types.isNativeError(thrown);
@@ -251,7 +254,7 @@ function isError(thrown: object): boolean {
   }
 }
 
-/** The stack, and those of its causes behind it. */
+/** The error's stack, followed by those of its causes. */
 function stackOf(thrown: unknown): string {
   const stacks: string[] = [];
   let error = thrown;
@@ -259,19 +262,19 @@ function stackOf(thrown: unknown): string {
     const at = error;
     const stack = textOf(() => Reflect.get(at, "stack"));
     if (stack === "") break;
-    // No push, map or join: where handlers run, they may be theirs.
+    // Avoids push, map and join, which handlers may have replaced.
     stacks[stacks.length] = stack;
     error = valueOf(() => Reflect.get(at, "cause"));
   }
   if (stacks.length > 0 && typeof error === "string") stacks[stacks.length] = error;
-  // The innermost cause tells most: each stack gives up the end of its share.
+  // Truncate each stack to an equal share, so that the innermost cause, the most useful one, is kept.
   const share = Math.floor(MAX_ERROR_STACK_LENGTH / Math.max(1, stacks.length)) - CAUSED_BY.length;
   let told = "";
   for (const stack of stacks) told += (told === "" ? "" : CAUSED_BY) + cutText(stack, share);
   return told;
 }
 
-/** Runs code that is the user's as much as the handler is: getters, toString, toJSON. */
+/** Runs user code such as getters, toString and toJSON, which may throw. */
 function textOf(read: () => unknown): string {
   const value = valueOf(read);
   return typeof value === "string" ? value : "";
@@ -286,29 +289,30 @@ export function valueOf(read: () => unknown): unknown {
   }
 }
 
-/** A text cut to its bound, and well formed. */
+/** Truncates a string and makes it well formed. */
 export function cutText(text: string, maxLength: number): string {
   if (text.length > MAX_READ_LENGTH) return `(a string of ${text.length} characters)`;
   const cut = text.length <= maxLength ? text : `${text.slice(0, maxLength - 1)}…`;
-  // A cut may go through a pair, and a handler may throw half of one.
+  // Truncation may split a surrogate pair, and a handler may throw an unpaired surrogate.
   return cut.toWellFormed();
 }
 
-// How long the JSON of a value is at least, known before it is written. Writing needs all of it in one piece:
-// where that is far larger than the heap, V8 ends the whole process, and with a handler's thread its node.
+// Estimates a lower bound on a value's JSON length before serializing it. Serialization needs one contiguous
+// string. If that is far larger than the heap, V8 aborts the whole process, including the node that owns the
+// handler's thread.
 
-/** Handlers may change it for themselves. */
+/** Captured because handlers may replace it. */
 const { keys } = Object;
 
-/** `[1]` for each element of a buffer or a list: a digit and a comma. */
+/** Minimum length of an element of a buffer or an array: a digit and a comma. */
 const ELEMENT_LENGTH = 2;
 
-/** Whether the JSON of the value surely has more characters. What has a `toJSON` of its own is not looked into. */
+/** Whether the value's JSON is certain to exceed `maxLength`. Objects with `toJSON` are not inspected. */
 function isLongerThan(value: unknown, maxLength: number): boolean {
   return rest(value, maxLength, 0) < 0;
 }
 
-/** What is left of `left` characters behind the value; negative: it does not fit. */
+/** How many of `left` characters remain after the value. Negative if it does not fit. */
 function rest(value: unknown, left: number, depth: number): number {
   if (typeof value === "string") return left - value.length;
   if (typeof value !== "object" || value === null || depth > MAX_JSON_DEPTH) return left;

@@ -1,5 +1,5 @@
-// Built-ins that handlers share with what runs them. A user's module may change them for itself, as polyfills
-// and fake timers do: its host goes on with those that it has kept from before.
+// Built-ins that the runtime shares with handlers. A user module may replace them, as polyfills and fake timers
+// do, so the host keeps the originals.
 
 interface Builtins {
   setTimeout: (run: () => void, delayMs: number) => NodeJS.Timeout;
@@ -10,11 +10,11 @@ interface Builtins {
   elapsedMs: () => number;
   /** Wall clock, milliseconds since the epoch. */
   nowMs: () => number;
-  /** Monotonic, the same one for all of the machine. */
+  /** Monotonic, shared by the whole machine. */
   machineNs: () => bigint;
 }
 
-/** As they are at each call, until they are kept. */
+/** Delegates to the current globals until `keepBuiltins` is called. */
 export const own: Builtins = {
   setTimeout: (run, delayMs) => setTimeout(run, delayMs),
   clearTimeout: (timer) => clearTimeout(timer),
@@ -25,7 +25,7 @@ export const own: Builtins = {
   machineNs: () => process.hrtime.bigint(),
 };
 
-/** Call it before a user's module is loaded: from here on they are what they are now. */
+/** Captures the current built-ins. Call it before loading a user module. */
 export function keepBuiltins(): void {
   own.setTimeout = setTimeout;
   own.clearTimeout = clearTimeout;

@@ -21,7 +21,7 @@ export function handlerSteps(log: StepLog): StoredStep[] {
 export class RecordedStarts {
   readonly #calls: CallRecord;
   readonly #firstAtMs: number;
-  /** Those that the handler may not have repeated yet. The earliest is at the end. */
+  /** Steps that the handler may not have repeated yet. The earliest is at the end. */
   readonly #steps: StoredStep[];
 
   constructor(log: StepLog, calls: CallRecord) {

@@ -23,7 +23,7 @@ export class RenamedChildren {
     this.#run = run;
   }
 
-  /** Whether an earlier run got further than this one has so far. */
+  /** Whether an earlier run progressed further than this one has so far. */
   get isBehindRecord(): boolean {
     if (!this.#mesh.isResumed) return false;
     const recorded = (this.#recorded ??= recordedCalls(this.#run.log));

@@ -1,14 +1,14 @@
-// Keeps a replay on the course of its record, which native timers and I/O could otherwise change.
+// Makes a replay follow its record, although native timers and I/O could change the order of events.
 //
 // 1. An outcome is withheld until the handler has repeated the unprompted calls that preceded it.
 // 2. New work waits until the handler has repeated all of them.
-// 3. If one does not come, stored outcomes may have arrived too quickly. The run then restarts, and
-//    gets them at their original pace.
-// 4. If it still does not come, the code has changed. That is allowed, unless the call had won a race
-//    and the handler now does something new instead.
-// 5. New work in the middle of the record is treated alike: it waits, and is tried at the original pace.
-//    It is then allowed, unless it follows a lost race or an inexact copy of an error, or repeats a
-//    step that the earlier run gave up on.
+// 3. If a call is missing, stored outcomes may have arrived too quickly. The run then restarts and receives
+//   them at their original pace.
+// 4. If it is still missing, the code has changed. That is allowed, unless the call had won a race and the
+//   handler now does something new instead.
+// 5. New work in the middle of the record also waits, and is tried at the original pace. It is then allowed,
+//   unless it follows a lost race or an inexact copy of an error, or repeats a step that the earlier run gave
+//   up on.
 import { type Call, type CallMarker, type CallRecord, labelOf } from "./call-record.js";
 import { Departures, RESTORE_CODE } from "./departures.js";
 import { startTimer } from "./real-time.js";
@@ -24,7 +24,7 @@ export interface ReplayPlan {
   readonly probe?: Probe | undefined;
 }
 
-/** A run without effects. It finds out whether a failed run's calls depended on some errors. */
+/** A run without side effects, which determines whether a failed run's calls depended on certain errors. */
 export interface Probe {
   /** The keys of the calls whose outcomes are withheld. */
   readonly withheld: ReadonlySet<string>;
@@ -35,7 +35,7 @@ export interface Probe {
 export interface ReplayListener {
   /** More outcomes may be deliverable. */
   changed(): void;
-  /** The run has nothing to do for this long, or no longer waits if it is undefined. */
+  /** The run is idle for this long. Undefined means that it has stopped waiting. */
   waits(ms: number | undefined): void;
   restart(paced: readonly number[]): void;
   diverged(error: Error): void;
@@ -58,10 +58,10 @@ interface Held {
   readonly release: (isDeparture: boolean) => void;
 }
 
-/** Timers and I/O may take this much longer than they did. */
+/** Tolerance for timers and I/O that are slower than in the original run. */
 const SLOWDOWN = 1.5;
 const JITTER_MS = 250;
-/** How much longer an outcome is withheld, and if it had lost a race. */
+/** Extra time to withhold an outcome. The second value applies if it had lost a race. */
 const WITHHOLD_MS = 1_000;
 const WITHHOLD_LOSER_MS = 10_000;
 
@@ -80,7 +80,7 @@ export class Replay implements TurnPolicy {
   readonly #plan: ReplayPlan | undefined;
   readonly #elapsedMs: () => number;
   readonly #listener: ReplayListener;
-  /** Those that the handler may not have repeated yet. The earliest is at the end. */
+  /** Markers whose calls the handler may not have repeated yet. The earliest is at the end. */
   #markers: Marker[] = [];
   /** For each outcome: when it reached the handler, and the first marker that followed. */
   readonly #arrivals = new Map<string, { readonly afterMs: number; readonly marker: Marker }>();
@@ -97,7 +97,9 @@ export class Replay implements TurnPolicy {
   readonly #retries: Held[] = [];
   #departures: Departures | undefined;
   #latest: Turn | undefined;
-  /** Markers of won races that did not come. They are forgiven once the handler rejoins its record. */
+  /**
+   * Markers of race winners that this run did not repeat. They are dropped once the handler rejoins its record.
+   */
   #missed: Marker[] = [];
   /** A retried step can take another branch, so no marker after the first such step is binding. */
   #bindingUntil = Infinity;
@@ -181,7 +183,10 @@ export class Replay implements TurnPolicy {
     });
   }
 
-  /** A step is called again after its stored `error`. Resolves whether the earlier run did not do that. */
+  /**
+   * Handles another call of a step after its stored `error`. Resolves to true if the earlier run did not make
+   * that call.
+   */
   hasGivenUp(call: Call, error: Turn): Promise<boolean> | false {
     if (this.knows(call) || !this.#continuesAfter(error)) return false;
     return new Promise((release) => {
@@ -202,7 +207,7 @@ export class Replay implements TurnPolicy {
   }
 
   /**
-   * The same for the first submission of its type after an error. The earlier run would have marked it,
+   * Like `allows`, for the first submission of its type after an error. The earlier run would have marked it,
    * so one that no marker names is new.
    */
   allowsAfterError(call: Call): boolean {
@@ -285,7 +290,7 @@ export class Replay implements TurnPolicy {
     return arrivalMs || (this.#departures?.dueMs(turn.position, this.#elapsedMs()) ?? 0);
   }
 
-  /** The same, as far as a marker has recorded it. */
+  /** Like `#dueMs`, using only the arrival times recorded in markers. */
   #arrivalMs({ call, atMs }: Turn): number {
     const arrival = this.#arrivals.get(call.key);
     if (arrival === undefined || atMs === undefined) return 0;
@@ -362,7 +367,7 @@ export class Replay implements TurnPolicy {
     else this.#at(this.#stalledFor(WITHHOLD_MS), () => this.#diverge(problem));
   }
 
-  /** @param notBeforeMs until when a parallel branch may need to make the calls that are missing */
+  /** @param notBeforeMs the time that a parallel branch may need to make the missing calls */
   #judgeRetry(retry: Held, notBeforeMs: number): void {
     const { after, release } = retry;
     const isDeparture = this.#continuesAfter(after);
@@ -378,7 +383,7 @@ export class Replay implements TurnPolicy {
     return turn !== undefined && this.#departures?.continuesAfter(turn) === true;
   }
 
-  /** The handler may have read a clock, which outcomes that arrive immediately leave behind. */
+  /** The handler may depend on a clock, which does not advance if outcomes arrive immediately. */
   #restartsPaced(after: Turn | undefined): boolean {
     const position = after && this.#departures?.positionToPace(after);
     if (position === undefined) return false;
@@ -390,7 +395,7 @@ export class Replay implements TurnPolicy {
     this.#listener.diverged(new ReplayDivergedError(message));
   }
 
-  /** Later replays do not wait for it. */
+  /** Records that later replays need not wait for this marker. */
   #forget({ number }: Marker): void {
     this.#write(`skipped:${number}`);
   }
@@ -404,7 +409,10 @@ export class Replay implements TurnPolicy {
     return (this.#stalledAtMs ??= this.#elapsedMs()) + ms;
   }
 
-  /** Acts if the time has come. Otherwise `quiet` is called again then, or sooner if the handler continues. */
+  /**
+   * Calls `act` if `atMs` has passed. Otherwise `quiet` runs again at that time, or sooner if the handler
+   * continues.
+   */
   #at(atMs: number, act: () => void): void {
     const leftMs = atMs - this.#elapsedMs();
     if (leftMs <= 0) {

@@ -1,7 +1,7 @@
-// The suspended runs of this thread that may continue in place when their task is assigned here again.
+// Holds this thread's suspended runs that may continue in place when their task is assigned here again.
 //
-// Most suspended runs are not in here. Nothing refers to them, so they are garbage-collected unless a native
-// timer or I/O can still bring them back to life.
+// Most suspended runs are not held. Nothing refers to them, so they are garbage-collected unless a native timer
+// or I/O can still resume them.
 import { monotonicMs } from "./real-time.js";
 
 /** Beyond these limits a run is dropped, and its task is replayed. */
@@ -18,12 +18,12 @@ export class ResumableRuns<Run extends object> {
   /** By task ID, oldest first. */
   readonly #runs = new Map<string, Entry<Run>>();
 
-  /** The run has shown life, and waits for its task. */
+  /** Keeps a run that has become active again and is waiting for its task. */
   hold(taskId: string, fence: number, run: Run): void {
     this.#add(taskId, fence, () => run);
   }
 
-  /** The run is worth continuing, if something else keeps it alive. */
+  /** Keeps a weak reference to a run, which is continued only if something else keeps it alive. */
   note(taskId: string, fence: number, run: Run): void {
     if (this.#runs.get(taskId)?.fence !== fence) this.#add(taskId, fence, weakly(run));
   }

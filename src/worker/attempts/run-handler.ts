@@ -1,4 +1,4 @@
-// Runs a handler from its task's JSON to its outcome's, in whichever thread this is called.
+// Runs a handler in the current thread, from parsing the task's data to serializing its outcome.
 import { wakeEventOf } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
@@ -28,14 +28,14 @@ import { ResumableRuns } from "./resumable-runs.js";
 import type { Interruption } from "./run-state.js";
 import { isLate, RETURNED } from "./start-limit.js";
 
-/** Handlers may change JSON for themselves. */
+/** Captured because handlers may replace JSON.parse. */
 const { parse } = JSON;
 
 export interface RunHandlerOptions extends PlacedAttempt {
   readonly handler: TaskHandler;
   /** Wall clock, milliseconds since the epoch. */
   readonly nowMs: () => number;
-  /** Default: the handler is called as it is. */
+  /** Wraps the handler. Default: it is called directly. */
   readonly around?: AroundHandler | undefined;
   /** Sends the wake event of a suspended run. It is called after that run's attempt has been reported. */
   readonly wake?: ((taskId: string, fence: number) => void) | undefined;
@@ -43,7 +43,7 @@ export interface RunHandlerOptions extends PlacedAttempt {
   readonly middleware?: readonly WorkerMiddleware[] | undefined;
 }
 
-/** Calls `run`, which is a handler with its task, and returns what it returns. */
+/** Calls `run`, which runs the handler, and returns its result. */
 export type AroundHandler = (assignment: TaskAssignment, run: () => unknown) => unknown;
 
 /** The failure to report for each error of `requireStorable`. */
@@ -51,12 +51,12 @@ const unusable = new WeakMap<object, TaskFailure>();
 
 const resumable = new ResumableRuns<AttemptContext>();
 
-/** Of an attempt that was told to stop. */
+/** The outcome of an aborted attempt. */
 const WORTHLESS = givenBack("it was told to stop");
 
 /**
- * Runs one attempt; its synchronous part runs before this returns. Never rejects. After an order to
- * stop, only a result counts: see `StopOrder.voidsResult`.
+ * Runs one attempt. Its synchronous part runs before this returns. Never rejects. After a stop order, only a
+ * result can be reported. See `StopOrder.voidsResult`.
  */
 export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
   const { assignment, order, maxResultBytes } = options;
@@ -86,7 +86,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
       context = new AttemptContext(options, plan, wake);
       value = await callHandler(options, parseData(assignment), context);
     }
-    // Serialising runs the user's toJSON and costs time: not for a result that nobody awaits.
+    // Serializing runs the user's toJSON and takes time, so skip it if the result will be discarded.
     if (order.voidsResult) return WORTHLESS;
     const { interruption } = context.run;
     if (interruption?.kind === "diverged") throw interruption.error;
@@ -99,7 +99,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     if (result.kind === "result") warnOfJsonLoss(type, "result", value);
     return result;
   } catch (error) {
-    // Obeying the signal is not a failure of the task.
+    // Throwing in response to an abort is not a task failure.
     if (order.voidsResult) return WORTHLESS;
     const failed = unusable.get(error as object) ?? failureOf(error);
     const run = context.run.usedSteps?.run;

@@ -1,5 +1,5 @@
-// The path that every call of a handler takes, whatever its kind: it is counted, checked against the
-// record, and its outcome is delivered in turn. See docs/internals/decisions/0030-invisible-suspension.md.
+// The state of one handler run. Every call that the handler makes is counted and checked against the record,
+// and its outcome is delivered in order. See docs/internals/decisions/0030-invisible-suspension.md.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { StepKind, type Suspension } from "../../gen/mesh/v1/steps.js";
 import { type Call, CallRecord } from "./call-record.js";
@@ -28,7 +28,7 @@ export interface RunOptions {
   readonly startedAtMs: number;
   /** In a unit test time is simulated, so an idle run is suspended immediately. */
   readonly isSimulated?: boolean;
-  /** How long an idle run must keep its slot, at least. Default: 0. */
+  /** Minimum time that an idle run keeps its slot. Default: 0. */
   readonly minLingerMs?: () => number;
   /** Whether the worker is shutting down. */
   readonly isDraining: () => boolean;
@@ -39,7 +39,7 @@ export interface RunOptions {
 
 /** A replay that waits for the handler's own timers keeps its slot this long. */
 const REPLAY_LINGER_MS = 1_000;
-/** It wakes its task itself. This is in case its worker is gone by then. */
+/** A waiting replay wakes its task itself. This is a fallback in case its worker has exited. */
 const REPLAY_BACKSTOP_MS = 10_000;
 /** The time for all probes of a failed attempt. Errors that are still in doubt then count as handled. */
 const PROBES_MS = 10_000;
@@ -142,7 +142,7 @@ export class RunState {
     if (call.isUnprompted && !this.replay.knows(call)) this.calls.mark(call);
   }
 
-  /** The same for a call that the record does not store, which a replay therefore cannot hold back. */
+  /** Like `admit`, for a call that the record does not store, which a replay therefore cannot hold back. */
   async admitRequest(call: Call): Promise<void> {
     if (this.isProbe) return;
     const followsError = this.failures.isFirstSinceError(call.label);
@@ -175,7 +175,7 @@ export class RunState {
     });
   }
 
-  /** The handler has returned. Resolves if it did so on the course of its record. */
+  /** Called when the handler returns. Resolves if the run is consistent with its record. */
   async admitResult(): Promise<void> {
     const call = this.begin(HANDLER_END);
     this.calls.discard(call);
@@ -185,8 +185,8 @@ export class RunState {
   }
 
   /**
-   * The attempt has failed. Voids the errors that no call depended on, so that the next attempt runs
-   * their steps again. Siblings make calls too, so it takes a run without those errors to tell.
+   * Called when the attempt fails. Voids the errors that no call depended on, so that the next attempt runs
+   * their steps again. Parallel branches make calls too, so finding them takes a run without those errors.
    * @param probe calls the handler again, and returns whether it repeated all its calls
    */
   async voidIndependentErrors(probe: (plan: ReplayPlan) => Promise<boolean>): Promise<void> {

@@ -16,7 +16,7 @@ import { resultOf } from "./outcome.js";
 const MAX_STEP_ATTEMPTS = 1_000;
 const DEFAULT_BACKOFF = { type: "exponential", delayMs: 1_000, maxMs: 3_600_000 } as const;
 
-/** Handlers may change JSON for themselves. */
+/** Captured because handlers may replace JSON.parse. */
 const parse: (text: string) => unknown = JSON.parse;
 
 export interface StepPolicy {

@@ -1,4 +1,5 @@
-// The nested data of a step's error. A copy reports when the handler reads a part that was not stored.
+// Stores the nested data of a step's error. A restored copy reports when the handler reads a part that was not
+// stored.
 import { propertyOf } from "./outcome.js";
 
 export const MAX_PROPERTY_LENGTH = 1_024;
@@ -6,7 +7,7 @@ export const MAX_PROPERTIES = 50;
 const MAX_DEPTH = 5;
 /** For all the objects and arrays of one error, in characters of JSON. */
 const MAX_NESTED_LENGTH = 4_096;
-/** Kept of any object, such as a `Response`. */
+/** Properties that are kept for any object, such as a `Response`. */
 export const CODES = ["code", "status", "statusCode"];
 /** HTTP clients attach their credentials to errors under such names. */
 const PRIVATE =

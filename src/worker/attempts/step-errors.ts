@@ -105,7 +105,9 @@ function storedForm(error: unknown, causes: number, data: ErrorData): StoredErro
 
 export interface RestoredError {
   readonly error: unknown;
-  /** If the handler may have told the copy from the original so far: why, and the remedy. */
+  /**
+   * If the handler may have noticed a difference from the original so far, returns the reason and the remedy.
+   */
   readonly loss: () => string | undefined;
 }
 
@@ -132,7 +134,7 @@ function restored(stored: StoredError, onLoss: (loss: string) => void): unknown 
   if (found[0] === undefined) onLoss(LOST_CLASS);
   const error = new Error(stored.message);
   Object.setPrototypeOf(error, (found.find(Boolean) ?? Error).prototype as object);
-  // A class may declare a property as a getter, which assignment would trip over.
+  // A class may declare a property as a getter, in which case assignment would throw.
   const define = (key: string, value: unknown): unknown =>
     Object.defineProperty(error, key, {
       value,
@@ -149,7 +151,7 @@ function restored(stored: StoredError, onLoss: (loss: string) => void): unknown 
     Object.defineProperty(error, key, { get: onMissing, set, configurable: true });
   }
   if (cause !== undefined) {
-    // What the cause has lost matters only once the handler has looked at it.
+    // Data missing from the cause matters only once the handler has read the cause.
     let causeLoss: string | undefined;
     let isRead = false;
     const copy = restored(cause, (loss) => (isRead ? onLoss(loss) : (causeLoss = loss)));
@@ -164,7 +166,7 @@ function restored(stored: StoredError, onLoss: (loss: string) => void): unknown 
   return error;
 }
 
-/** Its class and those that it extends. */
+/** The names of the error's class and its superclasses. */
 function classNamesOf(error: unknown): string[] {
   const names: string[] = [];
   if (typeof error !== "object" || error === null) return names;

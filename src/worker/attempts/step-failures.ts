@@ -1,7 +1,7 @@
-// The errors of steps. Each is stored before the handler sees it, so a replay takes the same branch.
+// Stores the errors of steps. Each is stored before the handler sees it, so a replay takes the same branch.
 //
-// When the attempt fails, a second marker voids the errors that the handler rethrew or that none of its
-// calls depended on. The next attempt runs those steps again.
+// When the attempt fails, a second marker voids the errors that the handler rethrew or that none of its calls
+// depended on. The next attempt runs those steps again.
 import { createHash } from "node:crypto";
 import type { Call } from "./call-record.js";
 import { NonRetryableError } from "./handler.js";
@@ -20,9 +20,9 @@ export interface Failure {
   readonly loss?: () => string | undefined;
   readonly position: number;
   readonly atMs?: number | undefined;
-  /** How often the handler has got the error again, instead of another run of the step. */
+  /** How many times the handler received this error again instead of another run of the step. */
   readonly repeats?: number;
-  /** The turn in which the handler got it. */
+  /** The turn in which the handler received it. */
   turn?: number;
   /** Whether the handler made a call in that turn, or in a later one. */
   sequel?: "same-turn" | "later";
@@ -32,17 +32,17 @@ export class StepFailures {
   readonly #log: StepLog;
   /** The number of stored failures that this run has passed, by step. */
   readonly #counts = new Map<string, number>();
-  /** By step, the stored failure that its latest call got. */
+  /** By step, the stored failure that its latest call received. */
   readonly #replayed = new Map<string, Failure>();
-  /** Those of this run that have not been voided. */
+  /** This run's failures that have not been voided. */
   readonly #standing = new Set<Failure>();
-  /** Those that the handler has got since its last call. */
+  /** Failures that the handler has received since its last call. */
   #recent: Failure[] = [];
   /** The last errors of steps that have used all their attempts, with the names of those steps. */
   readonly #final = new Map<unknown, string>();
-  /** The labels passed to `isFirstSinceError` since the handler last got an error. */
+  /** The labels passed to `isFirstSinceError` since the handler last received an error. */
   #labelsSinceError: Set<string> | undefined;
-  /** Whether the handler has got an error that is not in the record. */
+  /** Whether the handler has received an error that is not in the record. */
   hasUnstored = false;
 
   constructor(log: StepLog) {
@@ -56,7 +56,7 @@ export class StepFailures {
     return true;
   }
 
-  /** The handler made calls after these, but perhaps only in other branches. */
+  /** Failures after which the handler made calls, but perhaps only in other branches. */
   get doubtful(): readonly Failure[] {
     return [...this.#standing].filter(({ sequel }) => sequel === "later");
   }
@@ -91,7 +91,7 @@ export class StepFailures {
     }
   }
 
-  /** The last entry that the record has for the step, if that is an error which this run has got. */
+  /** The step's last recorded entry, if it is an error that this run has received. */
   lastReplayed(step: string): Failure | undefined {
     return this.#replayed.get(step);
   }
@@ -156,7 +156,10 @@ export class StepFailures {
     );
   }
 
-  /** The run ends with `thrown`. Any other error may have led to a fallback, which a retry would duplicate. */
+  /**
+   * Voids the unhandled errors of a run that ends with `thrown`. Any other error may have led to a fallback,
+   * which a retry would duplicate.
+   */
   voidUnhandled(thrown: unknown): Promise<void> {
     const sources = sourcesOf(thrown);
     const finalSteps = new Set([...sources].map((error) => this.#final.get(error)));
@@ -171,7 +174,7 @@ export class StepFailures {
   async void(failures: readonly Failure[]): Promise<void> {
     for (const failure of failures) this.#standing.delete(failure);
     this.#recent = this.#recent.filter((failure) => this.#standing.has(failure));
-    // If a write fails, the next attempt replays the error and gets here again.
+    // If a write fails, the next attempt replays the error and reaches this point again.
     await Promise.allSettled(failures.map(({ id }) => this.#log.appendMarker(`rethrown:${id}`)));
   }
 
