@@ -1,4 +1,4 @@
-// The mesh as this node sees it: Raft, links, Redis, and how many tasks there are.
+// Reports this node's view of the mesh: Raft, links, Redis and task counts.
 import {
   type ClusterMember,
   type GetClusterRequest,
@@ -26,15 +26,15 @@ export interface ClusterViewOptions {
   readonly nodeId: string;
   readonly balancerPolicy: string;
   readonly raft: RaftNode;
-  /** `leader` is undefined where this node does not lead. */
+  /** `leader` is undefined unless this node leads. */
   readonly leadership: { readonly leader: Pick<QueueLeader, "redisState" | "workers"> | undefined };
   readonly machine: Pick<QueueMachine, "table" | "queues" | "version">;
   readonly links: PeerLinks;
-  /** Whether what is sent to a node is impaired on purpose. */
+  /** Whether the link to a node has an injected fault. */
   readonly isImpaired: (nodeId: string) => boolean;
   readonly workers: WorkerView;
   readonly redis: { readonly state: RedisConnectionState };
-  /** Why Redis did not take this node's last heartbeat, where it answered. */
+  /** Why Redis rejected this node's last heartbeat, if it did. */
   readonly registryRejection: () => string | undefined;
   readonly reader: TaskReader;
   readonly statistics: { read(request: GetStatisticsRequest): Promise<GetStatisticsResponse> };
@@ -44,19 +44,18 @@ export interface ClusterViewOptions {
 
 export class ClusterView implements ClusterReads {
   readonly #options: ClusterViewOptions;
-  /** Tells of changes; whoever causes one calls its `look`. */
+  /** Notifies watchers. Call its `look` after any change. */
   readonly changes = new ClusterWatch(() => this.#state());
 
   constructor(options: ClusterViewOptions) {
     this.#options = options;
   }
 
-  /** The workers of the mesh as this node knows them. */
   get workers(): WorkerView {
     return this.#options.workers;
   }
 
-  /** The mesh as this node sees it now; without counts of tasks while Redis is away. */
+  /** The current view of the mesh. Task counts are omitted while Redis is unavailable. */
   async cluster({ withoutCounts }: GetClusterRequest): Promise<GetClusterResponse> {
     const { meshName, meshId, raft, machine, appliedWatch } = this.#options;
     const status = raft.status();
@@ -85,14 +84,14 @@ export class ClusterView implements ClusterReads {
     return this.changes.watch(signal);
   }
 
-  /** How tasks fared over the last hour, as far as this node knows. */
+  /** Task statistics for the last hour, as far as this node knows them. */
   statistics(request: GetStatisticsRequest): Promise<GetStatisticsResponse> {
     return this.#options.statistics.read(request);
   }
 
   #state(): WatchClusterResponse {
     const { workers, leadership } = this.#options;
-    // What becomes of the workers only their leader knows.
+    // Only the leader knows the state of the workers.
     const isLeader = leadership.leader !== undefined;
     const members = workers.list().map(({ id, address, role, state }) => ({
       id,
@@ -103,7 +102,7 @@ export class ClusterView implements ClusterReads {
     return { ...this.#standing(), members };
   }
 
-  /** Who leads, and whether Redis follows. */
+  /** The leader and the state of Redis. */
   #standing() {
     const { nodeId, raft, redis, addressOf } = this.#options;
     const { term, leader: leaderId = "" } = raft.softState;
@@ -124,7 +123,7 @@ export class ClusterView implements ClusterReads {
     return this.#options.registryRejection() ?? "";
   }
 
-  /** Undefined while Redis is away. */
+  /** Undefined while Redis is unavailable. */
   async #counts(): Promise<TaskCounts | undefined> {
     try {
       const { queues, ...counts } = await this.#options.reader.counts();
@@ -156,7 +155,7 @@ export class ClusterView implements ClusterReads {
     }
   }
 
-  /** Slots of all workers; only the leader knows them. */
+  /** The total slots of all workers, which only the leader knows. */
   #slots(): number {
     const workers = this.#options.leadership.leader?.workers;
     if (workers === undefined) return Infinity;
@@ -203,10 +202,10 @@ export class ClusterView implements ClusterReads {
   }
 }
 
-// Tells those who watch how the mesh changes: who leads, which members there are and what becomes of
-// them, whether Redis follows. Each is told the newest state, never a backlog of older ones.
+// Streams changes of the leader, the members and the state of Redis. Watchers get the latest state, never a
+// backlog of older ones.
 
-/** While somebody watches: how often is looked for what no event tells, such as a node's silence. */
+/** Poll interval while there are watchers, for changes that raise no event, such as a node going silent. */
 const LOOK_MS = 200;
 
 class ClusterWatch {
@@ -215,17 +214,17 @@ class ClusterWatch {
   #timer: NodeJS.Timeout | undefined;
   #closed = false;
 
-  /** @param state what there is to tell now */
+  /** @param state returns the current state */
   constructor(state: () => WatchClusterResponse) {
     this.#state = state;
   }
 
-  /** Something may have changed. */
+  /** Call when the state may have changed. */
   look(): void {
     for (const wake of this.#wake) wake();
   }
 
-  /** The state now, and each one that differs from the last; ends when `signal` is aborted. */
+  /** Yields the current state and each change, until `signal` is aborted. */
   async *watch(signal: AbortSignal): AsyncIterable<WatchClusterResponse> {
     let told: Uint8Array = new Uint8Array();
     while (!signal.aborted && !this.#closed) {
@@ -238,7 +237,7 @@ class ClusterWatch {
     }
   }
 
-  /** Whoever watches is told no more. */
+  /** Ends every watch. */
   close(): void {
     this.#closed = true;
     this.look();
@@ -262,22 +261,22 @@ class ClusterWatch {
   }
 }
 
-// Whether a member can be reached, as one node can tell. Pure: what is known comes in.
+// Decides whether a member is reachable, as a pure function of what this node knows.
 
 export interface MemberSigns {
   readonly isSelf: boolean;
   /**
-   * Of a leader: the member has answered since the last look whether a majority does. Each look begins anew, so
-   * that no answer yet says nothing. Undefined where this node does not lead.
+   * Whether the member has responded since the last check-quorum. Each check resets it, so false is
+   * inconclusive. Undefined unless this node leads.
    */
   readonly recentActive: boolean | undefined;
-  /** The connection to it stands; to a frozen process it does, too. */
+  /** Whether the connection is up. It stays up to a frozen process. */
   readonly isConnected: boolean;
-  /** As the leader's worker, where it is attached: undefined where nothing is known of it. */
+  /** Its state as a worker of the leader, if known. */
   readonly worker: { readonly connected: boolean; readonly silent: boolean } | undefined;
 }
 
-/** A member is called unreachable only where a sign says so, not for want of a sign. */
+/** A member is reported unreachable only on positive evidence. */
 export function isReachable({ isSelf, recentActive, isConnected, worker }: MemberSigns): boolean {
   if (isSelf || recentActive === true) return true;
   const isLost = worker !== undefined && (!worker.connected || worker.silent);

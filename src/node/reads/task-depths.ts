@@ -1,5 +1,5 @@
-// How many tasks there are in each state, by queue and type, and how long the oldest has waited: read
-// from what Redis and the table of assignments count anyway, at a cost that does not grow with the backlog.
+// Reads task counts by state, queue and type, and the age of the oldest waiting task. It uses counts that Redis
+// and the assignment table already keep, so the cost does not grow with the backlog.
 import type { AssignmentTable } from "../../queue/state/assignment-table.js";
 import type { QueueReader } from "../../queue/redis/queue-reader.js";
 import type { PendingLane, TaskReader } from "../../queue/redis/reader.js";
@@ -7,24 +7,27 @@ import { MAX_QUEUES, OTHER } from "../../queue/statistics/tally-table.js";
 import type { TaskDepth } from "../../queue/statistics/task-series.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
 
-/** Tasks at the head of a lane that are looked at: one that failed and is due again stands before others. */
+/**
+ * Tasks inspected at the head of each lane. A retry that has just come due can be ahead of tasks that have
+ * waited longer.
+ */
 const HEAD_TASKS = 8;
 
 export interface DepthsOptions {
   readonly reader: Pick<TaskReader, "counts" | "pendingQueues" | "pendingHead">;
   readonly queues: Pick<QueueReader, "counts">;
   readonly table: Pick<AssignmentTable, "all" | "waiting">;
-  /** Whether a queue is told apart from others already. */
+  /** Whether the queue already has its own series. */
   readonly hasQueue: (name: string) => boolean;
-  /** Up to where Redis is known to reflect the log. */
+  /** The last log index that Redis is known to reflect. */
   readonly redisIndex: () => number;
-  /** Up to where this node has applied the log. */
+  /** This node's applied index. */
   readonly logIndex: () => number;
   /** Log time, milliseconds since the epoch. */
   readonly now: () => number;
 }
 
-/** What Redis said, as of an entry. */
+/** Counts from Redis as of a log index. */
 interface Stored {
   readonly index: number;
   readonly all: StoredDepth;
@@ -35,7 +38,7 @@ interface StoredDepth {
   readonly scheduled: number;
   readonly pending: number;
   readonly dead: number;
-  /** Since when the task could run that has waited longest; undefined where none waits. */
+  /** When the longest-waiting task became runnable. Undefined if none is waiting. */
   readonly oldestMs: number | undefined;
   /** Types of the tasks at the heads of its lanes. */
   readonly headTypes: readonly string[];
@@ -55,11 +58,11 @@ export class TaskDepthReader {
     this.#options = options;
   }
 
-  /** The depths now. Redis is asked only where it has changed. @throws RedisUnavailable */
+  /** The current depths. Redis is read only if it has changed. @throws RedisUnavailable */
   async read(): Promise<TaskDepths> {
     const { table, now, redisIndex, logIndex } = this.#options;
     const index = redisIndex();
-    // One that is away and lacks entries would otherwise be believed for as long as it is away.
+    // Also read if Redis is behind. Otherwise the stale counts would be used throughout an outage.
     if (this.#stored?.index !== index || index < logIndex())
       this.#stored = { index, ...(await this.#read()) };
     const { all, queues } = this.#stored;
@@ -100,7 +103,7 @@ export class TaskDepthReader {
   async #read(): Promise<Omit<Stored, "index">> {
     const { reader, queues, hasQueue } = this.#options;
     const [total, lanes] = await Promise.all([reader.counts(), reader.pendingQueues()]);
-    // Should there be too many: those that are told apart already, then those with most to do.
+    // With too many queues, prefer those that already have a series, then those with the most pending tasks.
     const isNamed = ({ name }: { readonly name: string }): number => Number(hasQueue(name));
     const isTold = ({ name }: { readonly name: string }): boolean =>
       name !== OTHER || total.queues.length <= MAX_QUEUES;
@@ -146,7 +149,7 @@ export class TaskDepthReader {
   }
 }
 
-/** All but those that are told by name. */
+/** The totals minus the queues that are reported by name. */
 function rest(all: StoredDepth, named: readonly StoredDepth[]): StoredDepth {
   const less = (of: (depth: StoredDepth) => number): number =>
     Math.max(

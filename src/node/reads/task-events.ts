@@ -1,5 +1,5 @@
-// Serves watches of tasks on this node: each pulls the stream of events from where it stands, from
-// memory while it keeps up and from Redis while it does not, so that no watcher can fill a buffer.
+// Serves task watches. Each watch pulls events from its own position, from memory while it keeps up and from
+// Redis otherwise, so a slow watcher cannot fill a buffer.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { QueueError } from "../../contract/errors.js";
 import { type WatchTasksRequest, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
@@ -22,15 +22,15 @@ import { isAborted } from "../../rpc/transport/is-aborted.js";
 import { oncePerObject } from "../api/server/once-per-object.js";
 import { requireQueueName } from "./task-filter.js";
 
-/** Watches served at a time. */
+/** Maximum number of concurrent watches. */
 const MAX_WATCHES = 1_000;
-/** Ids of one watch. */
+/** Maximum number of IDs per watch. */
 const MAX_WATCHED_IDS = 1_000;
-/** How often a batched watch tells that it has moved on though nothing matched. */
+/** How often a batched watch reports its position if nothing matched. */
 const PROGRESS_MS = 5_000;
-/** Wait before Redis is read again where it failed, or has not got to where the watch stands. */
+/** Retry delay after Redis fails, or has not reached the watch's position. */
 const RETRY_MS = 250;
-/** Changes that are told in one turn of the event loop, to all watches together. */
+/** Changes sent per event loop turn, across all watches. */
 const CHANGES_PER_TURN = 2_000;
 
 export interface TaskEventsOptions {
@@ -38,7 +38,7 @@ export interface TaskEventsOptions {
   readonly reader: Pick<EventReader, "read" | "oldestIndex">;
   /** Index of the last entry that this node has applied. */
   readonly appliedIndex: () => number;
-  /** An index that is not behind any change that anybody has seen; throws NoLeader. */
+  /** A linearizable read index. Throws NoLeader. */
   readonly readIndex: () => Promise<number>;
 }
 
@@ -53,8 +53,7 @@ export class TaskEvents {
   }
 
   /**
-   * The changes that `request` asks for, until `signal` is aborted or the node stops. While Redis
-   * is away it waits.
+   * Yields the requested changes until `signal` is aborted or the node stops. Waits while Redis is unavailable.
    * @throws QueueError "events_gone", "overloaded", "invalid_field"
    */
   async *watch(request: WatchTasksRequest, signal: AbortSignal): AsyncIterable<WatchTasksResponse> {
@@ -81,26 +80,26 @@ export class TaskEvents {
     }
   }
 
-  /** Ends every watch; their clients go on with another node. */
+  /** Ends every watch. The clients continue with another node. */
   close(): void {
     this.#closing.abort();
   }
 
   async #begin({ fromIndex, fromPosition }: WatchTasksRequest): Promise<EventPosition> {
-    // Where the node's own view is old the watch begins earlier: more is told, not less.
+    // If this node is behind, the watch starts earlier, so it reports extra changes but misses none.
     if (fromIndex === undefined) return { index: this.#options.appliedIndex() + 1, position: 0 };
     const from = { index: Math.max(1, fromIndex), position: fromPosition };
     await this.#checkIsOfThisLog(from);
     return from;
   }
 
-  /** An index that the log has not reached was seen in another log: there is nothing to wait for. */
+  /** An index beyond the end of the log came from another log, so waiting for it is pointless. */
   async #checkIsOfThisLog({ index }: EventPosition): Promise<void> {
     const { readIndex, reader } = this.#options;
     try {
       if (index <= (await readIndex()) + 1) return;
     } catch (error) {
-      // Without a leader nothing can be said: the watch begins, and waits.
+      // Without a leader the index cannot be checked, so the watch starts and waits.
       if (error instanceof NoLeader) return;
       throw error;
     }
@@ -115,7 +114,7 @@ export class TaskEvents {
     const matches = filterOf(request);
     const pages = new EventPages(this.#options.reader);
     let next = from;
-    /** The place of which the watcher was told last, and when. */
+    /** The position last reported to the watcher, and when. */
     let told: EventPosition | undefined;
     let toldAtMs = Number.NEGATIVE_INFINITY;
     while (!ended.aborted) {
@@ -150,7 +149,7 @@ export class TaskEvents {
     }
   }
 
-  /** What there is from `from` on, and when to look again where the tail does not tell. */
+  /** The records from `from` on, and when to poll again unless the tail signals a change. */
   async #read(
     from: EventPosition,
     isFirst: boolean,
@@ -159,7 +158,7 @@ export class TaskEvents {
     const { tail } = this.#options;
     const live = isFirst ? undefined : tail.from(from);
     if (live !== undefined) return { records: live, retryMs: PROGRESS_MS };
-    // Read and decoded for this watch alone.
+    // Charge a whole turn, because this page is read and decoded for one watch only.
     await this.#turns.take(CHANGES_PER_TURN);
     try {
       return { records: await pages.from(from), retryMs: RETRY_MS };
@@ -189,20 +188,19 @@ function filterOf({
     (queue === "" || change.queue === queue);
 }
 
-// The messages that tell the changes of tasks in batches. However many watch, that of a whole record is
-// made once.
+// Builds batched watch messages. The message for a whole record is built once and shared by all watchers.
 
 const NO_CHANGE = WatchTasksResponse.decode(new Uint8Array());
 
 const wholeRecord = oncePerObject(({ next, changes }: EventRecord) => message(next, [...changes]));
 
-/** Tells `changes` of the record. */
+/** A message with the given changes of a record. */
 function batchMessage(record: EventRecord, changes: TaskChange[]): WatchTasksResponse {
   const isWhole = changes.length === record.changes.length;
   return isWhole ? wholeRecord(record) : message(record.next, changes);
 }
 
-/** Tells where the watch stands, and no change. */
+/** A message with only the watch's position. */
 function progressMessage(next: EventPosition): WatchTasksResponse {
   return message(next, []);
 }
@@ -211,8 +209,8 @@ function message(next: EventPosition, changes: TaskChange[]): WatchTasksResponse
   return { ...NO_CHANGE, ...next, changes };
 }
 
-// Reads the stream of events on for one watch that is behind what the node keeps in memory: in pages
-// of some number of changes, so that a thousand such watches take little memory.
+// Pages through the event stream for a watch that is behind the in-memory tail. Pages are sized by their number
+// of changes, so that a thousand such watches use little memory.
 
 const CHANGES_PER_PAGE = 256;
 
@@ -225,34 +223,34 @@ class EventPages {
   }
 
   /**
-   * The records from a place on, as `EventReader.read`.
+   * The records from a position on, as `EventReader.read`.
    * @throws EventsGone, RedisUnavailable
    */
   async from(place: EventPosition): Promise<readonly EventRecord[]> {
     const page = await this.#reader.read(place, this.#records);
     const changes = page.reduce((sum, record) => sum + record.changes.length, 0);
-    // Records hold from one change to a hundred: the next ones are taken to be as large as these.
+    // A record has from one to about a hundred changes. Assume that the next ones are the size of these.
     const fitting = Math.floor((CHANGES_PER_PAGE * page.length) / Math.max(1, changes));
     this.#records = Math.min(MAX_RECORDS_PER_READ, Math.max(MIN_RECORDS_PER_READ, fitting));
     return page;
   }
 }
 
-// Shares out the turns of the event loop among those who have much to do, so that between them what
-// comes from the network is read: Raft's messages above all.
+// Limits the work done in each event loop turn, so that network input, above all Raft messages, is read in
+// between.
 
 class TurnBudget {
   readonly #perTurn: number;
   #left: number;
   #renewed: Promise<void> | undefined;
 
-  /** @param perTurn work of one turn, in units of whoever takes of it */
+  /** @param perTurn the budget of one turn, in the caller's units */
   constructor(perTurn: number) {
     this.#perTurn = perTurn;
     this.#left = perTurn;
   }
 
-  /** Resolves in the first turn that has something left; the work may be more than that. */
+  /** Resolves in the first turn with budget left. The work may exceed what is left. */
   async take(work: number): Promise<void> {
     while (this.#left <= 0) await this.#renewal();
     this.#left -= work;

@@ -1,5 +1,5 @@
-// Tells those who wait for the end of a task as soon as the log says that it ended: by event, and
-// also while Redis is away.
+// Notifies callers that wait for a task as soon as the log shows that it finished. It is event-driven, and
+// works while Redis is unavailable.
 import type { QueueChange } from "../../contract/worker-protocol.js";
 import { QueueError } from "../../contract/errors.js";
 import type { AppliedEntry } from "../../queue/state/queue-machine.js";
@@ -10,23 +10,23 @@ type Ended = (index: number) => void;
 
 export interface TaskWatch {
   /**
-   * Index of the entry that may have ended the task: read it again. Undefined when the time is up or
-   * nobody waits any more.
+   * The index of an entry that may have finished the task, which should then be read again. Undefined on
+   * timeout or abort.
    */
   readonly ended: Promise<number | undefined>;
-  /** The task waits for no others: what becomes of such tasks does not concern it. */
+  /** Declares that the task has no dependencies, so Settle commands cannot affect it. */
   dependsOnNone(): void;
-  /** Nobody waits any more. */
+  /** Cancels the watch. */
   stop(): void;
 }
 
 export class TaskFeed {
   readonly #waiters = new Map<string, Set<Ended>>();
-  /** Those whose task may wait for other tasks: which of these end is not said in the log. */
+  /** Waiters whose task may have dependencies. The log does not say which such tasks a Settle finishes. */
   readonly #dependent = new Set<Ended>();
   #waiting = 0;
 
-  /** An entry was applied: whoever waits for a task that it ended is told. */
+  /** Notifies the waiters of the tasks that an applied entry finished. */
   applied({ index, changes }: AppliedEntry): void {
     if (this.#waiting === 0) return;
     for (const change of changes) {
@@ -37,8 +37,8 @@ export class TaskFeed {
   }
 
   /**
-   * A snapshot took the place of the entries up to `index`: which tasks ended in them is not said, so that
-   * every one that is waited for is to be looked at again.
+   * A snapshot replaced the entries up to `index`. Any task may have finished in them, so all waiters are
+   * notified.
    */
   restored(index: number): void {
     for (const waiters of [...this.#waiters.values()])
@@ -46,8 +46,8 @@ export class TaskFeed {
   }
 
   /**
-   * Watches for the entry that ends the task; ends when the time is up or `signal` is aborted.
-   * Register before reading the task, so that its end is not missed.
+   * Watches for the entry that finishes the task, until the timeout or until `signal` is aborted. Register
+   * before reading the task, so that the entry is not missed.
    */
   watch(id: string, timeoutMs: number, signal: AbortSignal): TaskWatch {
     if (this.#waiting >= MAX_WAITERS) {
@@ -100,7 +100,7 @@ export class TaskFeed {
   }
 }
 
-/** The task that a change ends; undefined for a change that ends none. */
+/** The ID of the task that a change finishes, if any. */
 function endedBy(change: QueueChange): string | undefined {
   switch (change.kind) {
     case "finished":

@@ -1,4 +1,4 @@
-// Checks which tasks a call asks for, and says it as the reader of Redis takes it.
+// Validates the task filter of a request and converts it for the Redis reader.
 import { requireThat } from "../../contract/errors.js";
 import { timestampMs } from "../../contract/input/date-time.js";
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
@@ -91,19 +91,19 @@ export function orderOf(order: TaskOrder): Order {
   return "newest";
 }
 
-/** Empty text and UNSPECIFIED stand for nothing. */
+/** Empty text and UNSPECIFIED mean that the field is not set. */
 function isGiven(value: string | TaskStatus): boolean {
   return value !== "" && value !== TaskStatus.UNSPECIFIED;
 }
 
 function requireKnownStatus(status: TaskStatus): void {
-  // What a later version may know, the decoder passes on as it is.
+  // The decoder passes through enum values from a later version.
   const isKnown = status !== TaskStatus.UNRECOGNIZED && Object.values(TaskStatus).includes(status);
   requireThat(isKnown, "status", `${status} is not a valid mesh.v1.TaskStatus`);
 }
 
-// Which of the tasks that a filter matches can be run again, cancelled or dropped: whoever counts them and
-// whoever changes them means the same ones.
+// Restricts a filter to the tasks that an action applies to, so that counting and changing select the same
+// tasks.
 
 const { SCHEDULED, PENDING, RUNNING, COMPLETED, DEAD, CANCELLED } = TaskStatus;
 
@@ -114,7 +114,7 @@ export function changeableBy(action: TaskAction, filter: TaskFilter): Changeable
   const able = statusesOf(action);
   const { statuses = [], ids = [] } = filter;
   if (statuses.length === 0) {
-    // Somebody did not want the cancelled ones to run: they are not run again unless they are named.
+    // Cancelled tasks were stopped deliberately, so they are retried only if selected explicitly.
     const isNamed = ids.length > 0 || action !== TaskAction.RETRY;
     return { ...filter, statuses: isNamed ? able : [DEAD] };
   }
@@ -142,7 +142,7 @@ function statusesOf(action: TaskAction): readonly TaskStatus[] {
   return [];
 }
 
-// Checks the name of a queue in a request: one that no queue can have is refused.
+// Validates the queue name in a request.
 
 /**
  * @param queue empty: every queue

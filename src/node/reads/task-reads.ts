@@ -1,5 +1,5 @@
-// Reads of tasks on any node: from Redis, as fresh as asked for, and from the log where Redis is
-// away.
+// Serves task reads on any node, from Redis at the requested freshness, or from the log if Redis is
+// unavailable.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { TaskReads } from "../api/handlers.js";
@@ -49,15 +49,13 @@ import type { ListTaskStepsRequest, ListTaskStepsResponse } from "../../gen/mesh
 
 const DEFAULT_PAGE = 50;
 const MAX_PAGE = 1_000;
-/** How long tasks are counted before the caller is told how many there are so far. */
+/** Time limit for counting, after which a partial count is returned. */
 const COUNT_MS = 500;
-/** How long a read waits for Redis to reflect what it must show: its caller waits little longer. */
+/** How long a read waits for Redis to catch up. The caller's deadline is only slightly longer. */
 const FRESHNESS_MS = 1_500;
-/** The same of a list: what comes in all the time is shown with so much delay at most. */
+/** The same for a list, which bounds its delay under continuous writes. */
 const LIST_FRESHNESS_MS = 250;
-/**
- * Wait before a Redis server is read again that is behind the applied index another one published.
- */
+/** Retry delay if the Redis server being read is behind the index that another one published. */
 const BEHIND_RETRY_MS = 50;
 const RETRY_AFTER_MS = 1_000;
 const MAX_APPENDED_LINES = 100;
@@ -76,7 +74,7 @@ export interface TaskReadsOptions {
   readonly redisConnected: () => boolean;
   readonly feed: Pick<TaskFeed, "watch">;
   readonly events: Pick<TaskEvents, "watch">;
-  /** Default: what is sealed stays so. */
+  /** By default, encrypted values stay encrypted. */
   readonly seals?: Seals | undefined;
   readonly maxWaitMs: number;
   readonly now: () => number;
@@ -95,10 +93,8 @@ export class NodeTaskReads implements TaskReads {
   }
 
   /**
-   * A task from Redis, or from the log where it runs and Redis is away; waits for its end where the
-   * request says so.
-   * @throws QueueError "not_found", "invalid_field", "no_leader" for a linearizable read,
-   *   "redis_unavailable"
+   * Reads a task from Redis, or from the log if Redis is unavailable. Waits for it to finish if requested.
+   * @throws QueueError "not_found", "invalid_field", "no_leader" for a linearizable read, "redis_unavailable"
    */
   async get(request: GetTaskRequest, signal: AbortSignal): Promise<Task> {
     const { maxWaitMs } = this.#options;
@@ -133,7 +129,7 @@ export class NodeTaskReads implements TaskReads {
   }
 
   /**
-   * How many tasks an action would change, of all that was acknowledged before.
+   * Counts the tasks that an action would change, including everything acknowledged before the call.
    * @throws QueueError "invalid_field", "invalid_cursor", "redis_unavailable"
    */
   async count(request: CountTasksRequest): Promise<CountTasksResponse> {
@@ -162,7 +158,7 @@ export class NodeTaskReads implements TaskReads {
   }
 
   /**
-   * What the handler of a task wrote, oldest first.
+   * A task's log lines, oldest first.
    * @throws QueueError "not_found", "invalid_field", "invalid_cursor", "redis_unavailable"
    */
   async logs(request: ListTaskLogsRequest): Promise<ListTaskLogsResponse> {
@@ -280,10 +276,11 @@ export class NodeTaskReads implements TaskReads {
   }
 
   /**
-   * With what the log has by now, where Redis has it soon.
+   * Runs a search, after waiting briefly for Redis to catch up with the log.
    *
-   * A Redis that was emptied, or has lost writes, would show too few until it is brought back. The log bounds what is
-   * asked of it: that of a mesh that was recovered may end before what Redis had.
+   * A Redis that was flushed or lost writes would show too few tasks until it is restored, so it must reflect
+   * the furthest index seen. That is capped at the applied index, because a recovered mesh's log may end before
+   * it.
    */
   async #search<T>(read: (reader: TaskReadsOptions["reader"]) => Promise<T>): Promise<T> {
     const { reader, appliedWatch, machine } = this.#options;
@@ -297,10 +294,10 @@ export class NodeTaskReads implements TaskReads {
   }
 
   /**
-   * Reads again with everything committed before it says that there is no such task.
+   * Before reporting that a task does not exist, reads again as of everything committed.
    *
-   * @param byMs time of the process's clock until which Redis is waited for
-   * @param signal aborted where nobody waits any more
+   * @param byMs the deadline for waiting for Redis, on the monotonic clock
+   * @param signal aborted when the caller has left
    */
   async #find(id: string, shows: number, byMs: number, signal?: AbortSignal): Promise<Task> {
     const { redisConnected } = this.#options;
@@ -320,8 +317,8 @@ export class NodeTaskReads implements TaskReads {
   }
 
   /**
-   * The published applied index may come from another Redis server than the one that is read: in a
-   * failover connections change over one by one.
+   * The published applied index may come from a different Redis server than the one being read, because
+   * connections switch one at a time in a failover.
    */
   async #read(
     id: string,
@@ -376,13 +373,13 @@ function pageLimit(asked: number, ifNone: number): number {
   throw new QueueError("invalid_field", `limit must be 1 to ${MAX_PAGE}`, { field: "limit" });
 }
 
-/** What a page that could not be read is refused with. */
+/** Converts an error from reading a page into an API error. */
 export function refusal(error: unknown): unknown {
   if (!(error instanceof InvalidCursor)) return unavailable(error);
   return new QueueError("invalid_cursor", error.message, { field: "cursor" });
 }
 
-/** Redis that does not answer is a refusal that says so; the rest stays what it is. */
+/** Converts a Redis failure into "redis_unavailable", and returns other errors unchanged. */
 export function unavailable(error: unknown): unknown {
   if (!isUnserved(error)) return error;
   const message =

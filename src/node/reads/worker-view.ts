@@ -1,5 +1,5 @@
-// The workers as the leader knows them, for people: members of the mesh, and external ones that are attached
-// to them, with what runs on each.
+// Describes the workers for operators, as the leader knows them: the mesh's members and the external workers
+// attached to them, with their load.
 import {
   NodeRole,
   type Worker,
@@ -21,11 +21,11 @@ const REACHABILITY: Readonly<Record<Reachability, WorkerReachability>> = {
 
 export interface WorkerViewOptions {
   readonly raft: RaftNode;
-  /** `leader` is undefined where this node does not lead. */
+  /** `leader` is undefined unless this node leads. */
   readonly leadership: { readonly leader: Pick<QueueLeader, "workers" | "attempts"> | undefined };
   readonly machine: QueueMachine;
   readonly addressOf: (nodeId: string) => string | undefined;
-  /** How far its clock is ahead of real time; undefined where that is not known. */
+  /** How far a node's clock is ahead of real time, if known. */
   readonly clockAheadMs: (nodeId: string) => number | undefined;
 }
 
@@ -35,7 +35,7 @@ export class WorkerView {
     this.#options = options;
   }
 
-  /** Every member of the mesh, by id; what only the leader knows is blank on another node. */
+  /** Every member, sorted by ID. Fields that only the leader knows are blank on other nodes. */
   list(): Worker[] {
     const { raft, leadership } = this.#options;
     const { membership } = raft.status();
@@ -44,7 +44,7 @@ export class WorkerView {
     return ids.sort().map((id) => this.#describe(id, workers?.get(id)));
   }
 
-  /** External workers, by id, as far as this node leads: nobody else knows them. */
+  /** The external workers, sorted by ID. Empty unless this node leads. */
   external(): Worker[] {
     const { leadership, machine } = this.#options;
     const workers = leadership.leader?.workers;
@@ -105,13 +105,13 @@ export class WorkerView {
     return draining ? WorkerState.DRAINING : WorkerState.ACTIVE;
   }
 
-  /** It is decided that the node is to leave. */
+  /** Whether a drain of the node has been committed. */
   isToLeave(id: string): boolean {
     const { leadership, machine } = this.#options;
     return machine.drains.holds(id, leadership.leader?.workers.get(id)?.hello.startedAtMs);
   }
 
-  /** Start of the process that is known under this id; 0 where none is. */
+  /** The start time of the process with this ID, or 0 if none is known. */
   processOf(id: string): number {
     return this.#options.leadership.leader?.workers.get(id)?.hello.startedAtMs ?? 0;
   }
@@ -126,7 +126,7 @@ export class WorkerView {
   }
 }
 
-/** The leader's monotonic clock as a time of day. */
+/** Converts the leader's monotonic time to wall clock time. */
 function wallMs(monotonicMs: number): number {
   return Math.round(Date.now() - (performance.now() - monotonicMs));
 }

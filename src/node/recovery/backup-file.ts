@@ -1,16 +1,16 @@
-// The file of a backup: a compressed tar archive of a data folder's files, with a manifest in front that says
-// whose they are and how far they go.
+// The backup file format: a compressed tar archive of a data directory's files. It starts with a manifest that
+// identifies the node and the extent of its log.
 import { open, readdir, rename, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import * as tar from "tar";
 import { z } from "zod";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
-/** Counted up when a program of before could not restore what is written now. */
+/** Increment when an older release could not restore the new format. */
 export const BACKUP_FORMAT = 1;
 const MANIFEST = "manifest.json";
 const IDENTITY = "identity";
-/** Under another name, so that no node starts on a backup that was unpacked by hand. */
+/** Renamed so that no node can start from a manually unpacked backup. */
 const PACKED_IDENTITY = "identity.backup";
 
 const manifestSchema = z.object({
@@ -25,10 +25,10 @@ const manifestSchema = z.object({
   version: z.string(),
 });
 
-/** What a backup is of. */
+/** Describes the contents of a backup. */
 export type BackupManifest = Readonly<z.infer<typeof manifestSchema>>;
 
-/** Packs a folder; the file is there whole, and readable by its owner alone, or not at all. */
+/** Packs a directory. The file is created atomically, and only its owner can read it. */
 export async function packBackup(
   folder: string,
   file: string,
@@ -51,7 +51,7 @@ export async function packBackup(
   }
 }
 
-/** @throws RecoveryRefused where it is no backup, or one of a later version */
+/** @throws RecoveryRefused if the file is not a backup, or has a later format */
 export async function readManifest(file: string): Promise<BackupManifest> {
   const found: Promise<string>[] = [];
   try {
@@ -79,7 +79,7 @@ export async function unpackBackup(file: string, folder: string): Promise<void> 
       file,
       cwd: folder,
       strict: true,
-      // Files alone, all of them in the folder itself: whatever else an archive may hold is not ours.
+      // Extract only regular files at the top level. A backup contains nothing else.
       filter: (name, entry) =>
         name !== MANIFEST &&
         path.basename(name) === name &&

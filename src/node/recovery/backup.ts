@@ -1,33 +1,33 @@
-// A copy of a node's data folder, made while the node is at work: log and snapshots are only ever written
-// behind or aside, so that copies of the files, the log's before the snapshot's, are a state that the node
-// had on disk at some moment. Each copy is opened and read whole before it counts.
+// Backs up a node's data directory while the node runs. The log is append-only and snapshots are written to new
+// files, so copying the log before the snapshots yields a state that the node once had on disk. Each copy is
+// verified by opening and reading it in full.
 import { copyFile, link, mkdir, mkdtemp, readdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { LogCorrupt, openRaftStorage, remainsOf, StateLost } from "../../raft/index.js";
 import { BACKUP_FORMAT, type BackupManifest, packBackup } from "./backup-file.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
-/** A copy that was made while files came and went may not fit together: another one is made. */
+/** A copy made while files were added or removed may be inconsistent, and is then retried. */
 const MAX_TRIES = 5;
-/** All that a node's state is in; the rest belongs to the process that is at work there. */
+/** The files that hold a node's state. The others belong to the running process. */
 const STATE = /^(identity|log-\d+|snapshot-\d+-\d+)$/;
 const SNAPSHOT = /^snapshot-/;
 
 export interface BackupOptions {
   /** Data folder of the node. */
   readonly folder: string;
-  /** Where the backup is written to. */
+  /** The output file. */
   readonly file: string;
   /** Name of the mesh. */
   readonly mesh: string;
-  /** Of this program. */
+  /** The version of this release. */
   readonly version: string;
   readonly now: () => Date;
 }
 
 /**
- * Writes a backup of a node's disk, whether the node runs or not.
- * @throws RecoveryRefused where there is no state, or no copy of it can be read
+ * Writes a backup of a node's data, whether or not the node is running.
+ * @throws RecoveryRefused if there is no state, or no readable copy can be made
  */
 export async function backUp(options: BackupOptions): Promise<BackupManifest> {
   const { folder, file } = options;
@@ -69,7 +69,7 @@ async function copyFolder(from: string, to: string): Promise<void> {
   for (const name of names.sort((a, b) => logFirst(a) - logFirst(b))) {
     if (!STATE.test(name)) continue;
     const [source, target] = [path.join(from, name), path.join(to, name)];
-    // A snapshot is never written to again.
+    // Snapshots are immutable, so a hard link is enough.
     if (SNAPSHOT.test(name)) await link(source, target).catch(() => copyFile(source, target));
     else await copyFile(source, target);
   }
@@ -99,7 +99,7 @@ async function describe(folder: string, options: BackupOptions): Promise<BackupM
   }
 }
 
-/** Files that went while they were copied, or a log that was cut back meanwhile. */
+/** A retry can succeed if files were removed or the log was truncated during the copy. */
 function mayBeCuredByAnother(error: unknown): boolean {
   if (error instanceof LogCorrupt || error instanceof StateLost) return true;
   return error instanceof Error && "code" in error && error.code === "ENOENT";

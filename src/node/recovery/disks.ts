@@ -4,20 +4,19 @@ import path from "node:path";
 import { identityIn, type Membership, type StorageIdentity } from "../../raft/index.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
-// The data folders of nodes that lie beside one another, as those of `taskmesh up` do: what is there need not
-// be given up.
+// Inspects sibling data directories, such as those of `taskmesh up`, which may make a recovery unnecessary.
 
 export interface Disk {
   readonly id: string;
-  /** Undefined where it cannot be read. */
+  /** Undefined if it cannot be read. */
   readonly identity: StorageIdentity | undefined;
 }
 
-/** Of the folders below `nodes` those that are not empty, by name. */
+/** The non-empty directories under `nodes`, sorted by name. */
 export async function disksIn(nodes: string): Promise<readonly Disk[]> {
   const names = await readdir(nodes).catch(() => []);
   const disks = await Promise.all(
-    // What a recovery makes aside begins with a dot.
+    // A recovery's staging directories start with a dot.
     names
       .filter((name) => !name.startsWith("."))
       .sort()
@@ -30,7 +29,7 @@ export async function disksIn(nodes: string): Promise<readonly Disk[]> {
   return disks.flat();
 }
 
-/** Why a mesh need not be given up, or has been already, by the disks that are there. */
+/** Explains why the disks show that a recovery is unnecessary or already done, if they do. */
 export function objectionOf(
   disks: readonly Disk[],
   meshId: string,
@@ -56,24 +55,24 @@ export function objectionOf(
   );
 }
 
-// The data folder of a node as a recovery makes it: aside, and put in its place once it is whole and on the
-// disk. A node that was started on half of one would vote with an older state than it had promised, or found
-// an empty mesh and bring Redis, the last copy of the queue, to what that has.
+// A recovered data directory. It is built in a staging directory and renamed once it is complete and synced. A
+// node started from a partial one could vote with an older state than it had promised. It could also bootstrap
+// an empty mesh and overwrite Redis, the last copy of the queue.
 
 export class NewFolder {
   private constructor(
-    /** Where the node will look for it. */
+    /** The final location. */
     readonly folder: string,
-    /** Where it is made: empty at first. */
+    /** The staging directory, initially empty. */
     readonly aside: string,
   ) {}
 
-  /** @throws RecoveryRefused where there is something in its place, or nothing can be written */
+  /** @throws RecoveryRefused if the directory is not empty, or cannot be written */
   static async begin(folder: string): Promise<NewFolder> {
     await requireEmpty(folder);
     try {
       await mkdir(path.dirname(folder), { recursive: true });
-      // Of its own, as another recovery may be under way.
+      // A unique name, because another recovery may be in progress.
       return new NewFolder(folder, await mkdtemp(asideOf(folder)));
     } catch (error) {
       throw rejectionFrom(error, `cannot write to ${path.dirname(folder)}`);
@@ -81,8 +80,8 @@ export class NewFolder {
   }
 
   /**
-   * Durable when it resolves; what recoveries that were killed have left aside is removed.
-   * @throws RecoveryRefused where something has come to its place meanwhile
+   * Moves the directory into place durably, and removes the leftovers of killed recoveries.
+   * @throws RecoveryRefused if the destination is no longer empty
    */
   async place(): Promise<void> {
     for (const name of await readdir(this.aside)) await sync(path.join(this.aside, name));
@@ -97,13 +96,13 @@ export class NewFolder {
     }
   }
 
-  /** Does nothing once it is in its place. */
+  /** Does nothing after `place`. */
   async discard(): Promise<void> {
     await rm(this.aside, { recursive: true, force: true });
   }
 }
 
-/** What the names of all that is made aside begin with. No name of a node begins with a dot. */
+/** The path prefix of staging directories. A node's name cannot start with a dot. */
 function asideOf(folder: string): string {
   return path.join(path.dirname(folder), `.${path.basename(folder)}.recovering-`);
 }

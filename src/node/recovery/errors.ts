@@ -1,6 +1,6 @@
-// What keeps a recovery or a backup from being done, told in one line.
+// Reports errors that prevent a recovery or a backup, in one line.
 
-/** Thrown where going on would lose or damage something; nothing was changed. */
+/** Thrown if continuing would lose or damage data. Nothing was changed. */
 export class RecoveryRefused extends Error {
   override readonly name = "RecoveryRefused";
   readonly exitLine: string;
@@ -11,7 +11,7 @@ export class RecoveryRefused extends Error {
   }
 }
 
-/** What the file system refused, with what was to be done; any other error as it is. */
+/** Wraps a file system error with the action that failed, and returns other errors unchanged. */
 export function rejectionFrom(error: unknown, what: string): unknown {
   if (!(error instanceof Error) || !("syscall" in error)) return error;
   const isFull = "code" in error && (error.code === "ENOSPC" || error.code === "EDQUOT");

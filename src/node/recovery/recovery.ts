@@ -1,6 +1,6 @@
-// Makes a mesh of one node again where a majority of the disks is lost: from the disk of a survivor, from a
-// backup of one, or from what Redis holds where no disk is left. Each is planned first, which changes
-// nothing, so that whoever decides can read what will be lost; then it is carried out.
+// Recovers a single-node mesh after a majority of the disks is lost: from a survivor's disk, from a backup, or
+// from Redis if no disk is left. A recovery is first planned without changing anything, so that the operator
+// can see what will be lost.
 import { readdir, rm } from "node:fs/promises";
 import path from "node:path";
 import type { ChannelCredentials } from "@grpc/grpc-js";
@@ -32,21 +32,21 @@ export interface SurvivorPlan {
   readonly folder: string;
   readonly nodeId: string;
   readonly meshId: string;
-  /** Undefined where its folder does not say. */
+  /** Undefined if the directory does not record it. */
   readonly meshName: string | undefined;
   readonly remains: Remains;
   /** The other members of its configuration, and whether they are alive. */
   readonly others: readonly (MemberSighting & { readonly isVoter: boolean })[];
-  /** What the disks beside it say against it. */
+  /** Why the sibling disks rule out a recovery, if they do. */
   readonly objection: string | undefined;
-  /** Undefined where no Redis could be asked; why not. */
+  /** Undefined if Redis could not be read, in which case `redisError` has the reason. */
   readonly redis: RedisEvidence | undefined;
   readonly redisError: string | undefined;
 }
 
 /**
- * What there is on a survivor's disk, and what is known to be missing there. Changes nothing.
- * @param place undefined where the configuration names no Redis
+ * Reports what a survivor's disk holds and what it is known to lack. Changes nothing.
+ * @param place undefined if no Redis is configured
  * @param channel for calls to the other members; default: no TLS
  * @throws RecoveryRefused, DataFolderLocked while a node runs on the folder, LogCorrupt
  */
@@ -70,7 +70,7 @@ export async function planFromSurvivor(
   return { folder, nodeId: serverId, meshId, meshName, remains, others, objection, ...asked };
 }
 
-/** Why a plan must not be carried out; undefined where nothing is in its way. */
+/** Why a plan must not be carried out, or undefined if it may be. */
 export function obstacleOf(plan: SurvivorPlan): string | undefined {
   const alive = plan.others.find(({ isVoter, isAlive }) => isVoter && isAlive);
   if (alive !== undefined) {
@@ -134,8 +134,8 @@ export async function recoverFromSurvivor(
 }
 
 /**
- * Unpacks a backup aside; it is planned and recovered there as a survivor's, and then put in its place. As it
- * is it must not start: its node has promised more since.
+ * Unpacks a backup into a staging directory, where it is recovered like a survivor's disk before it is moved
+ * into place. It must not start unrecovered, because its node has made promises since the backup.
  * @throws RecoveryRefused
  */
 export async function unpackAside(
@@ -163,12 +163,12 @@ export interface RecoveredFromRedis extends Recovered {
 
 export interface RedisRecoveryOptions extends RecoveryOptions {
   readonly place: RedisPlace;
-  /** Folder that the node's state goes to: empty, or not there. */
+  /** The directory for the node's state. It must be empty or absent. */
   readonly folder: string;
   readonly nodeId: string;
   /** host:port at which the node will be reached. */
   readonly address: string;
-  /** For calls to members that may live. Default: no TLS. */
+  /** For calls to members that may be alive. Default: no TLS. */
   readonly channel?: ChannelCredentials | undefined;
 }
 
@@ -222,7 +222,7 @@ export async function recoverFromRedis(options: RedisRecoveryOptions): Promise<R
   }
 }
 
-/** A node with a disk may live, whether it reaches Redis or not. */
+/** Rejects if a node with a disk may be alive, whether or not it can reach Redis. */
 async function requireNobody(
   { registered, members, meshId = "" }: RedisEvidence,
   channel: ChannelCredentials | undefined,
@@ -241,7 +241,7 @@ async function requireNobody(
   );
 }
 
-/** A disk has what was acknowledged and had not reached Redis. */
+/** A disk has acknowledged entries that may not have reached Redis. */
 async function requireNoDisk(nodes: string): Promise<void> {
   const survivors = (await disksIn(nodes)).map(({ id }) => id);
   if (survivors.length === 0) return;
@@ -282,8 +282,8 @@ async function askRedis(
   }
 }
 
-// Whether other members of a mesh are alive, before one of them is made a mesh of its own: two meshes that
-// both take themselves for the one would each acknowledge what the other does not know.
+// Checks whether other members are alive before a recovery. In a split brain, each mesh would acknowledge
+// writes that the other lacks.
 
 interface MemberAddress {
   readonly id: string;
@@ -291,16 +291,16 @@ interface MemberAddress {
 }
 
 export interface MemberSighting extends MemberAddress {
-  /** As a clause: "answers as …", or "does not respond". */
+  /** A clause for messages, such as "does not respond". */
   readonly told: string;
-  /** Also where something is there that does not say who it is: it may be the member, and stand still. */
+  /** Also true for an unidentified process, which may be the stalled member. */
   readonly isAlive: boolean;
 }
 
 /**
- * Calls each of them where the configuration has it.
+ * Calls each member at its configured address.
  * @param credentials default: no TLS
- * @param meshId a node of another mesh at the address is none of them
+ * @param meshId a node of another mesh at the address does not count
  */
 async function lookFor(
   members: readonly MemberAddress[],

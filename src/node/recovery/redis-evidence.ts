@@ -1,5 +1,5 @@
-// What Redis tells of a mesh whose disks are lost: how far the log had come at least, and which tasks came
-// with the entries that a survivor lacks.
+// Reads what Redis knows about a mesh whose disks are lost: a lower bound on the log's length, and the tasks
+// submitted by entries that a survivor lacks.
 import type { Redis } from "ioredis";
 import { Registry } from "../../platform/discovery/registry.js";
 import { readAppliedEntry } from "../../queue/redis/apply/applier.js";
@@ -11,22 +11,22 @@ import { connectToShard } from "../../platform/redis/cluster.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 
-/** Tasks that are named; the others are counted. */
+/** Tasks beyond this limit are only counted. */
 const MAX_NAMED = 20;
 
 export interface RedisEvidence {
-  /** Last entry that Redis reflects, and its term; 0 for none, below 0 where it was left half restored. */
+  /** The last entry that Redis reflects: 0 for none, or negative after an incomplete restore. */
   readonly index: number;
   readonly term: number;
   /** Submitted by entries past the survivor's last one. */
   readonly tasksPast: { readonly count: number; readonly ids: readonly string[] };
-  /** The mesh that the registry knows; undefined where it knows none. */
+  /** The mesh in the registry, if any. */
   readonly meshId: string | undefined;
   /** The meshes that it replaced in earlier recoveries. */
   readonly supersedes: readonly string[];
-  /** Its first members, with their addresses of then. */
+  /** Its initial members, with their original addresses. */
   readonly members: readonly { readonly id: string; readonly address: string }[];
-  /** The mesh whose log Redis reflects; undefined where nobody said. */
+  /** The mesh whose log Redis reflects, if that is recorded. */
   readonly queueMeshId: string | undefined;
   /** Nodes that registered within the last seconds. */
   readonly registered: readonly { readonly id: string; readonly meshId: string | undefined }[];
@@ -39,7 +39,9 @@ export interface RedisPlace {
   readonly logger: Logger;
 }
 
-/** A connection for one command line: it fails at once where Redis is away, and is closed by who made it. */
+/**
+ * A connection for one CLI command. It fails immediately if Redis is unavailable, and the caller must close it.
+ */
 export async function connectRedis({ endpoint, mesh, timeoutMs }: RedisPlace): Promise<Redis> {
   const redis = createClient(endpoint, timeoutMs, {
     lazyConnect: true,

@@ -13,15 +13,15 @@ import { RecoveryRefused } from "./errors.js";
 import type { Salvage } from "./recovered-state.js";
 
 export interface RedisSnapshot extends Salvage {
-  /** Entry of what people had set; undefined where nothing is kept of it. */
+  /** The log index of the stored settings, if there are any. */
   readonly settingsIndex: number | undefined;
   readonly tasks: number;
   readonly running: number;
 }
 
 /**
- * Reads Redis to its end. Nobody may write to it meanwhile: every node of the mesh is gone.
- * @param aside file for what was read, as there may be more than fits into memory
+ * Reads all of the mesh's data in Redis. Every node must be gone, so that nothing writes meanwhile.
+ * @param aside a temporary file for the data, which may not fit in memory
  * @throws RecoveryRefused, RedisUnavailable, DumpLost
  */
 export async function snapshotFromRedis(
@@ -29,7 +29,7 @@ export async function snapshotFromRedis(
   aside: string,
   nowMs: number,
 ): Promise<RedisSnapshot> {
-  // Of a node, or of a recovery, that was killed while it read.
+  // A node or a recovery may have been killed during a dump.
   await RedisDump.endAbandoned({ redis, keys });
   const dump = await RedisDump.begin({ redis, keys });
   if (dump === undefined) {

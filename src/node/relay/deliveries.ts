@@ -1,5 +1,5 @@
-// What the log has assigned to an external worker and it has not been sent yet: the definition of the task
-// is still to come, or something else is being sent. One message goes at a time, so that leases get through.
+// Queues the tasks that are assigned to an external worker but not yet sent, because their definition is
+// missing or the stream is busy. One message is sent at a time, so that leases get through.
 import { bulkBytes } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
@@ -10,7 +10,7 @@ import { CannotOpen, NO_SEALS, type Seals } from "../../security/encryption/seal
 import type { Logger } from "../../platform/telemetry/logger.js";
 import { DefinitionQueue, type DefinitionSources } from "../../worker/agent/definition-queue.js";
 
-/** Text of one message, in characters: gRPC takes 4 MiB where nobody says otherwise. */
+/** Maximum characters per message. gRPC's default limit is 4 MiB. */
 const MESSAGE_LENGTH = 524_288;
 /** The limit starts here on each stream and doubles, so that a proxy's limit lets some tasks through. */
 const FIRST_MESSAGE_LENGTH = 32_768;
@@ -18,16 +18,16 @@ const FIRST_MESSAGE_LENGTH = 32_768;
 const MESSAGE_TASKS = 200;
 
 export interface DeliveriesOptions extends DefinitionSources {
-  /** Something is being sent; `flush` follows. */
+  /** Whether a write is pending. `flush` is called when it finishes. */
   readonly mustWait: () => boolean;
   readonly send: (tasks: TaskToRun[]) => void;
-  /** The worker is not sent the attempt. */
+  /** Called for an attempt that cannot be decrypted, and so is not sent. */
   readonly refuse: (running: RunningTask, reason: CannotOpen) => void;
   /** A prefetched task could not be sent in time. */
   readonly giveBack: (running: RunningTask) => void;
   /** Whether the queue runs the tasks of each key in order. Default: none does. */
   readonly isOrdered?: ((queue: string) => boolean) | undefined;
-  /** Default: nothing of definitions is sealed. */
+  /** Default: definitions are not encrypted. */
   readonly seals?: Seals | undefined;
   readonly logger: Pick<Logger, "debug" | "info">;
 }

@@ -1,8 +1,8 @@
-// One stream of an external worker: what the log says of the worker goes down to it, what it says goes up
-// to whoever leads. Nothing is kept here that the log does not have: what the leader cannot take yet is not
-// read, and where the leader changes the worker says again what no log has shown it. The leader takes it for a
-// worker like any other; the lease is between those two alone, as the worker counts from when it asked, however
-// long the answer lies here.
+// Relays one external worker's stream. Log changes go down to the worker, and its messages go up to the leader.
+// The relay holds no state beyond the log: it stops reading if the leader is slow, and after a leader change
+// the worker resends whatever the log has not acknowledged. The leader treats it like any other worker. The
+// lease is between those two only, because the worker measures it from its request, regardless of any delay
+// here.
 import { QueueError } from "../../contract/errors.js";
 import { bulkBytes } from "../../contract/input/request-limits.js";
 import type { WorkerConnection, WorkerRelay } from "../api/workers/external-worker-service.js";
@@ -40,7 +40,7 @@ const CAUSES: Readonly<Record<Exclude<EndingChange["kind"], "assigned">, Attempt
   cancelled: AttemptEndingCause.CANCELLED,
   overdue: AttemptEndingCause.OVERDUE,
 };
-/** A stream on which nothing comes for so long is cut: who holds it may be frozen, or gone behind a proxy. */
+/** A silent stream is closed after this long. The worker may be frozen, or gone behind a proxy. */
 const MAX_SILENCE_MS = 30_000;
 /** A message of this size is announced, so that a worker on a slow link waits for it. */
 const ANNOUNCED_BYTES = 32_768;
@@ -56,13 +56,13 @@ export interface ExternalWorkerOptions extends Omit<
   /** Newest entry that the table knows. */
   readonly appliedIndex: () => number;
   readonly link: (agent: LinkedAgent, hello: () => WorkerHello) => WorkerLink;
-  /** The worker's hello as the leader is to read it. */
+  /** Converts the worker's hello for the leader. */
   readonly describe: (hello: ExternalWorkerHello) => WorkerHello;
   readonly welcome: () => WorkerWelcome;
   readonly onEnded: () => void;
 }
 
-/** The way to whoever leads. */
+/** The link to the current leader. */
 export type WorkerLink = Pick<LeaderLink, "follow" | "helloChanged" | "stop">;
 
 export class ExternalWorker implements WorkerRelay, LinkedAgent {
@@ -71,19 +71,19 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   readonly #seenIndex: number;
   readonly #deliveries: Deliveries;
   readonly #lines = new LineGate();
-  /** Attempts that the worker was not sent, as this node could not open them or deliver them in time. */
+  /** Attempts that were not sent, because this node could not decrypt them or deliver them in time. */
   readonly #refused = new ReportOutbox((reports) => this.#channel?.reports(reports));
   readonly #link: WorkerLink;
-  /** Fence by task of what the worker has been sent, or holds since an earlier stream. */
+  /** Fences, by task, of the attempts that the worker was sent or holds from an earlier stream. */
   readonly #held: Map<string, number>;
   readonly #silence: NodeJS.Timeout;
   #hello: ExternalWorkerHello;
-  /** Not sent yet; bounded by the worker's slots, as new attempts wait behind them. */
+  /** Not sent yet. Bounded by the worker's slots, because new attempts wait behind them. */
   #endings: AttemptEnding[] = [];
   /** Newest entry that has changed something for the worker. */
   #changedIndex = 0;
   #channel: LinkChannel | undefined;
-  /** The newest that came while something else was being sent. */
+  /** The newest lease that arrived while a write was pending. */
   #lateLease: LeaseGrant | undefined;
   #isCaughtUp = false;
   #isWelcomed = false;
@@ -100,7 +100,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
       ...options,
       mustWait: () => connection.isSending,
       send: (tasks) => {
-        // Among them may be another attempt at the same task.
+        // The new tasks may include another attempt of a task that has just ended.
         this.#sendEndings();
         for (const { taskId, fence } of tasks) this.#held.set(taskId, fence);
         const bytes = tasks.reduce((sum, task) => sum + bulkBytes(task), 0);
@@ -113,19 +113,19 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     this.#link = options.link(this, () => options.describe(this.#hello));
   }
 
-  /** Those that it serves; empty: all. */
+  /** The queues that it serves. Empty means all. */
   get queues(): readonly string[] {
     return this.#hello.queues;
   }
 
-  /** Another stream has taken the place of this one, or nobody serves it any more. */
+  /** Closes the stream, for example because another has replaced it. */
   close(reason: QueueError): void {
     this.#options.connection.close(reason);
   }
 
   /**
-   * Serves the worker if the node's tables, which are as they are after `index`, are as new as what it
-   * has been told: older ones would have it run again what it has ended. It is welcomed once there is a leader.
+   * Starts serving the worker if the tables, as of `index`, are not older than what it has seen. Older tables
+   * would make it rerun finished attempts. It is welcomed once there is a leader.
    */
   caughtUp(index: number): boolean {
     if (index < this.#seenIndex) return false;
@@ -134,7 +134,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     return true;
   }
 
-  /** Holds what the worker has against the whole table, as after a snapshot was restored. */
+  /** Reconciles the worker's attempts with the whole table, for example after a snapshot is restored. */
   reconcile(index: number): void {
     if (!this.#isWelcomed) return;
     for (const [taskId, fence] of this.#held) {
@@ -150,7 +150,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     this.flush(index);
   }
 
-  /** The log has given an attempt to the worker, or ended one of its own; `flush` follows. */
+  /** The log has assigned or ended one of the worker's attempts. Call `flush` afterwards. */
   changed(change: EndingChange, running: RunningTask): void {
     if (!this.#isWelcomed) return;
     if (change.kind === "assigned") {
@@ -166,15 +166,15 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   }
 
   /**
-   * Tells the worker what the entry at `index` has changed. While something is being sent it waits, and travels with
-   * what comes after it: a message for each entry would have every lease wait behind a queue of them.
+   * Sends the changes up to the entry at `index`. While a write is pending they are batched with later ones,
+   * because a message per entry would delay leases.
    */
   flush(index: number): void {
     this.#changedIndex = index;
     this.#sendChanges();
   }
 
-  /** The leader may have changed. */
+  /** Call when the leader may have changed. */
   follow(): void {
     if (this.#isCaughtUp) this.#link.follow();
   }
@@ -187,7 +187,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
       return;
     }
     const channel = this.#channel;
-    // Lost with the leader that it was for; of what must not be lost the next welcome asks again.
+    // Dropped without a leader. The next welcome makes the worker resend whatever must not be lost.
     if (channel === undefined) return;
     switch (message.$case) {
       case "keepalive":
@@ -222,7 +222,10 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     this.#options.onEnded();
   }
 
-  /** A leader answers: the worker is to say what no log has shown it yet, as an earlier one may not have heard it. */
+  /**
+   * Attached to a leader. The welcome makes the worker resend whatever the log has not acknowledged, which an
+   * earlier leader may have missed.
+   */
   attached(channel: LinkChannel): void {
     this.#channel = channel;
     const { connection, welcome, appliedIndex } = this.#options;
@@ -244,7 +247,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     this.#options.connection.resume();
   }
 
-  /** Of those that come while something is being sent the last one waits, before all else: it is worth most. */
+  /** While a write is pending, only the newest lease is kept, and it is sent before anything else. */
   leaseGranted(lease: LeaseGrant): void {
     const { connection } = this.#options;
     if (connection.isSending) this.#lateLease = lease;
@@ -301,7 +304,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     return this.#running(taskId, fence) !== undefined;
   }
 
-  /** The attempt, where it is this worker's own and the log has not ended it. */
+  /** The attempt, if it belongs to this worker and is still running. */
   #running(taskId: string, fence: number): RunningTask | undefined {
     const running = this.#options.table.get(taskId);
     const { id, connection } = this.#options;

@@ -1,4 +1,4 @@
-// The external workers that are attached to this node, each by its newest stream.
+// Tracks the external workers that are attached to this node, each by its newest stream.
 import type {
   ExternalWorkerBackend,
   WorkerConnection,
@@ -14,9 +14,9 @@ import { QueueError } from "../../contract/errors.js";
 import type { AppliedEntry, QueueMachine } from "../../queue/state/queue-machine.js";
 import { ExternalWorker, type ExternalWorkerOptions } from "./external-worker.js";
 
-/** Streams that one node serves; a worker that is refused goes to the next node. */
+/** Maximum streams per node. A rejected worker tries the next node. */
 export const MAX_EXTERNAL_WORKERS = 1_000;
-/** When a worker that found no place is to ask again. */
+/** Retry delay for a rejected worker. */
 const RETRY_AFTER_MS = 1_000;
 
 export interface ExternalWorkersOptions extends Pick<
@@ -40,7 +40,7 @@ export interface ExternalWorkersOptions extends Pick<
 export class ExternalWorkers implements ExternalWorkerBackend {
   readonly #options: ExternalWorkersOptions;
   readonly #workers = new Map<string, ExternalWorker>();
-  /** Those that know more of the log than this node has applied. */
+  /** Workers that have seen more of the log than this node has applied. */
   readonly #ahead = new Set<ExternalWorker>();
   #stopped = false;
 
@@ -85,7 +85,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     return worker;
   }
 
-  /** An entry was applied to the tables: passes on what it says of these workers. */
+  /** Passes an applied entry's changes to the affected workers. */
   entryApplied({ index, changes }: AppliedEntry): void {
     if (this.#workers.size === 0) return;
     const touched = new Set<ExternalWorker>();
@@ -100,18 +100,18 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     this.#welcomeThrough(index);
   }
 
-  /** A snapshot has taken the place of the tables, which are as they are after `index`. */
+  /** Call after a snapshot has replaced the tables, as of `index`. */
   restored(index: number): void {
     for (const worker of this.#workers.values()) worker.reconcile(index);
     this.#welcomeThrough(index);
   }
 
-  /** The leader may have changed. */
+  /** Call when the leader may have changed. */
   follow(): void {
     for (const worker of this.#workers.values()) worker.follow();
   }
 
-  /** Sends every worker to another node; none is taken any more. */
+  /** Sends every worker to another node, and accepts no more. */
   stop(): void {
     this.#stopped = true;
     for (const worker of [...this.#workers.values()]) worker.close(stopping());
@@ -121,7 +121,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     for (const worker of this.#ahead) if (worker.caughtUp(index)) this.#ahead.delete(worker);
   }
 
-  /** What the session was told by another mesh, at the same address before, is of another log. */
+  /** An index that the session saw in an earlier mesh at this address belongs to another log. */
   #ofThisMesh(hello: ExternalWorkerHello): ExternalWorkerHello {
     const isForeign = hello.meshId !== "" && hello.meshId !== this.#options.meshId;
     return isForeign ? { ...hello, seenIndex: 0 } : hello;
@@ -144,7 +144,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     const { nodeId, address, meshId } = this.#options;
     const { slots, types, labels, queues, host, pid, version, startedAtMs } = hello;
     const { stuck = "", paused, fallback } = hello;
-    // An older leader knows no pause.
+    // An older leader does not support pausing.
     const draining = hello.draining || paused === true;
     return {
       nodeId: id,

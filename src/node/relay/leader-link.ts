@@ -24,16 +24,16 @@ import type { LeaderChannel } from "../../worker/agent/worker-agent.js";
 const RECONNECT_MS = 100;
 
 export interface LinkChannel extends LeaderChannel {
-  /** The leader does not read as fast as it is written to: `leaderReads` of the agent follows. */
+  /** Whether the leader is reading too slowly. The agent's `leaderReads` is called once it catches up. */
   readonly isFull: boolean;
 }
 
-/** Who speaks to the leader over the link. */
+/** The worker side of the link. */
 export interface LinkedAgent {
   attached(channel: LinkChannel): void;
-  /** The channel takes more again. */
+  /** Called when the channel accepts writes again. */
   leaderReads?(): void;
-  /** The lease that was granted over the channel runs on. */
+  /** A lease that was granted over the channel remains valid. */
   detached(channel: LinkChannel): void;
   leaseGranted(lease: LeaseGrant): void;
 }
@@ -44,11 +44,11 @@ export interface LeaderLinkOptions {
   readonly sessions: WorkerSessions;
   readonly leadership: () => Leadership;
   readonly hello: () => WorkerHello;
-  /** This node's mesh, told with each stream. */
+  /** Identifies this node's mesh on each stream. */
   readonly caller?: Caller | undefined;
   /** Default: no TLS. */
   readonly credentials?: ChannelCredentials | undefined;
-  /** With every other link of this process that does so. Default: the link has a connection of its own. */
+  /** Whether to share a connection with this process's other links that set this. Default: false. */
   readonly sharesConnection?: boolean;
 }
 
@@ -83,7 +83,7 @@ export class LeaderLink {
     this.#options = options;
   }
 
-  /** The leader may have changed. */
+  /** Call when the leader may have changed. */
   follow(): void {
     if (this.#stopped) return;
     const leadership = this.#options.leadership();
@@ -96,12 +96,12 @@ export class LeaderLink {
     this.#options.agent.attached(tie.channel);
   }
 
-  /** What the node says of itself has changed. */
+  /** Sends the updated hello to the leader. */
   helloChanged(): void {
     this.#tie?.sayHello(this.#options.hello());
   }
 
-  /** Cuts the stream to the leader and opens no other one. */
+  /** Closes the stream to the leader permanently. */
   stop(): void {
     this.#stopped = true;
     this.#cut();

@@ -1,5 +1,5 @@
-// What an external worker says of its attempts, held to the bounds that a node's own worker keeps by itself: it
-// may be any program, and others read what it has said.
+// Applies the limits of a node's own worker to an external worker's reports. That worker is an untrusted
+// program, and others read its output.
 import type { ErrorDetails } from "../../gen/mesh/v1/task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -24,10 +24,10 @@ import {
 } from "../../worker/attempts/outcome.js";
 
 const LEVELS: ReadonlySet<string> = new Set<LogLevel>(["debug", "info", "warn", "error"]);
-/** A worker's clock may be wrong; past this its word on the time counts for nothing. */
+/** A timestamp that is off by more than this is replaced, because the worker's clock may be wrong. */
 const MAX_CLOCK_ERROR_MS = 86_400_000;
 
-/** A report as the log can have it: a result that is no result is a failure that no other attempt would mend. */
+/** Makes a report fit for the log. An invalid result becomes a non-retryable failure. */
 export function boundedReport(report: TaskReport): TaskReport {
   return { ...report, outcome: boundedOutcome(report.outcome) };
 }
@@ -81,7 +81,7 @@ function boundedDetails({ code, causes }: ErrorDetails): ErrorDetails {
   };
 }
 
-/** @param attempt what the log says of it */
+/** @param attempt the attempt number from the log */
 function boundedLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLogLine {
   const message = cutText(line.message, MAX_LINE_LENGTH);
   const { fields } = line;
@@ -98,13 +98,13 @@ function boundedLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLog
   };
 }
 
-// What the tasks of an external worker write down, at the pace that a node holds its own tasks to.
+// Rate-limits the log lines of an external worker's tasks, as a node does for its own.
 
 export class LineGate {
-  /** By task; bounded by the worker's slots, as the log ends each. */
+  /** By task. Bounded by the worker's slots, because each is removed when its attempt ends. */
   readonly #allowances = new Map<string, LineAllowance>();
 
-  /** The lines that may go on, cut to their bounds; how many were left out stands in one of its own. */
+  /** Returns the allowed lines, truncated to their limits. An extra line reports how many were dropped. */
   pass({ taskId, fence, lines }: TaskLog, attempt: number): TaskLog {
     const allowance = this.#allowances.get(taskId) ?? new LineAllowance();
     this.#allowances.set(taskId, allowance);

@@ -1,5 +1,5 @@
-// Takes snapshots of the queue: the tables as they are in this node, and the tasks as they
-// are in Redis, read while the mesh goes on. Every node takes its own, one at a time over the mesh.
+// Takes snapshots of the queue: this node's tables, and the tasks in Redis, read while the mesh runs. Every
+// node takes its own, and only one node does so at a time.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { Applier, SnapshotRestorer } from "../../queue/leader/redis-sync.js";
@@ -37,7 +37,10 @@ import {
  * that has waited longest, and whose log is largest, is usually next.
  */
 const BUSY_RETRY = { firstMs: 250, halvesAfterMs: 15_000, minMs: 10 };
-/** A follower is behind the leader's Redis by a few round trips; else it waits for its log. */
+/**
+ * How long to wait for this node's log to reach the dump. A follower is normally a few round trips behind
+ * Redis.
+ */
 const MAX_BEHIND_MS = 10_000;
 const BEHIND_POLL_MS = 20;
 const REQUESTED_TRIES = 30;
@@ -56,7 +59,7 @@ export class QueueSnapshots implements SnapshotSource {
   }
 
   /**
-   * Undefined where there is none to be had now: nothing is new, or this node's log is not there yet.
+   * Undefined if nothing is new, or this node's log has not reached the dump.
    * @throws RedisUnavailable; its content throws DumpLost too
    */
   async take(machine: QueueMachine, signal: AbortSignal): Promise<StateSnapshot | undefined> {
@@ -78,7 +81,7 @@ export class QueueSnapshots implements SnapshotSource {
     return undefined;
   }
 
-  /** What Redis has not applied yet is replayed from the log, on whichever node leads then. */
+  /** Entries that Redis has not applied must stay in the log, for whichever node leads next to replay. */
   mayCompactThrough(): number {
     return this.#options.appliedWatch.applied;
   }
@@ -176,19 +179,19 @@ async function isReached(
   return machine.appliedIndex >= index && !signal.aborted;
 }
 
-/** What Redis keeps for a dump goes by itself, a little later. */
+/** A dump's state in Redis expires automatically. */
 function ignoreOutage(error: unknown): void {
   if (!(error instanceof RedisUnavailable)) throw error;
 }
 
-// Brings the newest snapshot of this node into Redis, while it leads and Redis is too far behind.
+// Restores Redis from this node's newest snapshot, if this node leads and Redis is too far behind.
 
 export interface RedisRestoreOptions {
   readonly storage: Pick<RaftStorage, "snapshot" | "snapshotChunk">;
   readonly restorer: RedisRestorer;
   readonly applier: Pick<Applier, "apply">;
   readonly leaderTerm: () => number;
-  /** What Redis kept beside the tasks is gone. */
+  /** Called after a restore, which deletes the settings stored in Redis. */
   readonly onRestored: () => void;
   readonly logger: Logger;
 }
@@ -199,15 +202,15 @@ export class RedisRestore implements SnapshotRestorer {
     this.#options = options;
   }
 
-  /** Entry of this node's newest snapshot; 0 where there is none. */
+  /** The index of this node's newest snapshot, or 0. */
   index(): number {
     return this.#options.storage.snapshot()?.index ?? 0;
   }
 
   /**
-   * Loads the newest snapshot into Redis in the place of what it holds.
-   * @param found applied index as found; below 0 for a restore that was not ended
-   * @throws RestoreInterrupted where Redis changed meanwhile, RedisUnavailable
+   * Replaces the contents of Redis with the newest snapshot.
+   * @param found the applied index in Redis; negative after an incomplete restore
+   * @throws RestoreInterrupted if Redis changed meanwhile, RedisUnavailable
    */
   async restore(found: number, signal: AbortSignal): Promise<void> {
     const { storage, restorer, leaderTerm, onRestored, logger } = this.#options;
@@ -217,7 +220,7 @@ export class RedisRestore implements SnapshotRestorer {
     logger.warn({ snapshotIndex: index, redisIndex: found }, "restoring Redis from a snapshot");
     const options = { found, leaderTerm: leaderTerm(), signal };
     try {
-      // Without a snapshot the log reaches back to its first entry: Redis begins empty.
+      // Without a snapshot the log is complete, so Redis starts empty.
       if (meta === undefined) await restorer.restore({ index, term: 0, content: [] }, options);
       else await this.#load(meta, options);
     } catch (error) {

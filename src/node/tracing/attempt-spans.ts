@@ -1,5 +1,5 @@
-// The span of each attempt, `process {queue}`, made when the log ends it, of what the log says of it: so there
-// is exactly one for each fence, also of an attempt whose node was killed.
+// Creates each attempt's span, `process {queue}`, from the log when the attempt ends. There is exactly one per
+// fence, even if the attempt's node was killed.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { type Link, type Span, SpanKind, SpanStatusCode, TraceFlags } from "@opentelemetry/api";
 import type { Finish, Release } from "../../gen/mesh/v1/command.js";
@@ -17,18 +17,18 @@ import { contextOf } from "../../platform/tracing/propagation.js";
 import { StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 
-/** How an attempt ended, as its span tells it. */
+/** How an attempt ended. */
 interface AttemptEnd {
   readonly outcome: string;
   readonly startedAtMs: number;
   readonly endedAtMs: number;
-  /** Undefined where it succeeded. */
+  /** Undefined if it succeeded. */
   readonly error?: TaskError | undefined;
-  /** The node that ran it may be gone: the leader tells of the attempt in its place. */
+  /** Whether the leader records the span, because the node that ran it may be gone. */
   readonly toldByLeader: boolean;
 }
 
-/** Error of an attempt that the leader ended as the last of too many nodes was lost under its task. */
+/** The error of an attempt that the leader ended because too many nodes were lost running the task. */
 const NODE_LOST = "NodeLost";
 
 export class AttemptSpans {
@@ -42,7 +42,7 @@ export class AttemptSpans {
     this.#tasks = tasks;
   }
 
-  /** An entry of the log has changed a task. @param leads whether this node leads */
+  /** Handles a task change from the log. @param leads whether this node leads */
   changed(change: QueueChange, leads: boolean): void {
     switch (change.kind) {
       case "submitted":
@@ -130,7 +130,7 @@ export class AttemptSpans {
   }
 }
 
-/** An attempt that follows another one names it. */
+/** Links an attempt to the previous one. */
 function linksOf({ traceparent, previousFence }: TracedTask, taskId: string): Link[] {
   const previous =
     previousFence === 0 ? undefined : attemptContext(traceparent, taskId, previousFence);
@@ -141,7 +141,7 @@ function linksOf({ traceparent, previousFence }: TracedTask, taskId: string): Li
 
 function fail(span: Span, { name, message, stack }: TaskError, atMs: number): void {
   span.setAttribute(spanAttribute.errorType, name);
-  // What is not to be read on disk is not for whoever keeps the traces either.
+  // An error that is encrypted at rest must not be exported to the trace backend.
   if (isSealed(message) || isSealed(stack)) {
     span.setStatus({ code: SpanStatusCode.ERROR });
     return;

@@ -1,5 +1,5 @@
-// Spans of what clients submit to this node over gRPC: one for the call, and in it one for each task, as the
-// gateway makes them for HTTP. The context comes in the metadata, unless a task brings one of its own.
+// Creates spans for gRPC submissions: one per call, with a child per task, as the gateway does for HTTP. The
+// trace context comes from the metadata, unless a task has its own.
 import { ROOT_CONTEXT, type Span, SpanKind } from "@opentelemetry/api";
 import { isOfMesh } from "../../rpc/transport/caller-identity.js";
 import type { TracedSubmissions } from "../api/handlers.js";
@@ -25,7 +25,7 @@ export class CallSpans implements TracedSubmissions {
     this.#tracing = tracing;
   }
 
-  /** The same, with spans where a client of this node calls it. */
+  /** Wraps the method with spans for direct client calls. */
   one(
     submit: UnaryMethod<SubmitTaskRequest, SubmitTaskResponse>,
   ): UnaryMethod<SubmitTaskRequest, SubmitTaskResponse> {
@@ -44,7 +44,7 @@ export class CallSpans implements TracedSubmissions {
       }) ?? submit(request, context);
   }
 
-  /** The same, with spans where a client of this node calls it. */
+  /** Wraps the method with spans for direct client calls. */
   many(
     submit: UnaryMethod<SubmitTasksRequest, SubmitTasksResponse>,
   ): UnaryMethod<SubmitTasksRequest, SubmitTasksResponse> {
@@ -58,7 +58,7 @@ export class CallSpans implements TracedSubmissions {
           for (const { item, span } of begun) if (span) failSend(span, item, errorTypeOf(error));
           throw error;
         };
-        // The spans name the tasks.
+        // The spans need the full tasks.
         const response = await submit({ ...request, items, brief: false }, context).catch(fail);
         for (const [at, { item, span }] of begun.entries()) {
           const outcome = response.results[at]?.outcome;
@@ -71,10 +71,10 @@ export class CallSpans implements TracedSubmissions {
   }
 
   /**
-   * Runs a call within a span of its own; undefined where it needs none: it is not traced, or a gateway or
-   * another node calls, and the submissions have their spans already.
+   * Runs a call in its own span. Returns undefined without running it if the call is not traced, or comes from
+   * a gateway or node that has already created the spans.
    *
-   * @param call is given the context of that span
+   * @param call receives the span's context
    */
   #within<Response>(
     method: string,

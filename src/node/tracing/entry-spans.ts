@@ -1,6 +1,6 @@
-// What the log does for a task, as the leader sees it: each entry that submits, assigns or ends a traced task
-// has three spans in its trace. `raft commit` lasts from the proposal until a majority has the entry, `raft
-// persist` until the leader's own disk has it, and `redis apply` from the commit until Redis shows it.
+// Creates the leader's spans for log entries. An entry that submits, assigns or ends a traced task adds three
+// spans to its trace. `raft commit` lasts from the proposal until a majority has the entry, `raft persist`
+// until it is on the leader's disk, and `redis apply` from the commit until Redis has applied it.
 import type { Attributes, Context, Span } from "@opentelemetry/api";
 import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
 import { failSpan } from "../../platform/tracing/send-spans.js";
@@ -8,9 +8,9 @@ import { spanAttribute, type Tracing } from "../../platform/tracing/tracing.js";
 import type { TracedTask, TracedTasks } from "./traced-tasks.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
 
-/** Traces that one entry has spans in: it may hold thousands of tasks. */
+/** Limits the traces per entry, which may hold thousands of tasks. */
 const MAX_TRACES_PER_ENTRY = 100;
-/** Entries that wait for the disk or for Redis; of what is past it no more is told. */
+/** Limit on entries waiting for the disk or Redis. Further entries get no spans. */
 const MAX_ENTRIES = 1_000;
 
 export interface ProposedEntry {
@@ -52,7 +52,7 @@ export class EntrySpans {
     this.#tasks = tasks;
   }
 
-  /** This node leads, and has put an entry into its log. */
+  /** Call when this leader has proposed an entry. */
   proposed({ index, term, batch }: ProposedEntry): void {
     const commands = new Map<string, TracedCommands>();
     for (const command of batch.commands) this.#note(command, commands);
@@ -66,19 +66,19 @@ export class EntrySpans {
     this.#entries.set(index, { term, parts, ...stage });
   }
 
-  /** The leader's own disk has the log up to here. */
+  /** Call when the leader's log is on disk up to `index`. */
   persisted(index: number): void {
     for (const [at, entry] of this.#entries) {
       if (at > index) return;
       if (entry.isPersisted) continue;
       entry.isPersisted = true;
       for (const { persist } of entry.parts) persist.end();
-      // A majority and Redis may be faster than the disk of a leader.
+      // A majority and Redis may be faster than the leader's own disk.
       if (entry.isShown) this.#entries.delete(at);
     }
   }
 
-  /** An entry was committed, and applied to the tables of this node. */
+  /** Call when an entry is committed and applied on this node. */
   committed(index: number, term: number): void {
     const entry = this.#entries.size === 0 ? undefined : this.#entries.get(index);
     if (entry?.term !== term) return;
@@ -89,7 +89,7 @@ export class EntrySpans {
     }
   }
 
-  /** Redis shows what the log did up to here. */
+  /** Call when Redis has applied the log up to `index`. */
   shown(index: number): void {
     for (const [at, entry] of this.#entries) {
       if (at > index) return;
@@ -100,7 +100,10 @@ export class EntrySpans {
     }
   }
 
-  /** This node leads no more: what becomes of its entries others see. */
+  /**
+   * Call when this node steps down. Uncommitted entries are marked as failed, because their outcome is unknown
+   * here.
+   */
   deposed(): void {
     for (const { parts, isCommitted } of this.#entries.values()) {
       if (isCommitted) continue;
@@ -109,7 +112,7 @@ export class EntrySpans {
     this.#entries.clear();
   }
 
-  /** Adds what a command does to traced tasks: names of commands by the trace that they are part of. */
+  /** Collects the names of the commands that affect traced tasks, by trace. */
   #note({ kind }: Command, found: Map<string, TracedCommands>): void {
     const add = (taskId: string): void => {
       const task = this.#tasks.get(taskId);
@@ -121,7 +124,7 @@ export class EntrySpans {
     switch (kind?.$case) {
       case "submit":
         for (const task of kind.value.tasks) {
-          // The leader gives it to a node before the log has it.
+          // The leader may assign the task before its submission is committed.
           this.#tasks.learn(task);
           add(task.id);
         }

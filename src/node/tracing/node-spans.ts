@@ -1,5 +1,5 @@
-// All that a node tells of tasks in spans, where it traces: whoever puts the node together hands it the facts
-// as they come, from Raft, the log and Redis, and none of these knows of it.
+// The entry point for a node's task spans. The node's wiring passes it events from Raft, the log and Redis, so
+// none of those depends on tracing.
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Applier } from "../../queue/leader/redis-sync.js";
 import type { AppliedEntry } from "../../queue/state/queue-machine.js";
@@ -18,7 +18,7 @@ type TracedAttempt = Pick<TaskAssignment, "traceparent" | "taskId" | "fence">;
 
 export interface NodeSpansOptions {
   readonly nodeId: string;
-  /** Newest entry that was on disk when this process started: what it did has been told. */
+  /** The last entry on disk when this process started. Spans up to it were already recorded. */
   readonly bornAtIndex: number;
 }
 
@@ -38,17 +38,17 @@ export class NodeSpans {
     this.#entries = new EntrySpans(tracing, this.#tasks);
   }
 
-  /** This node leads, and has put an entry into its log. */
+  /** Call when this leader has proposed an entry. */
   proposed(entry: ProposedEntry): void {
     this.#entries.proposed(entry);
   }
 
-  /** The disk of this node has the log up to here. */
+  /** Call when this node's log is on disk up to `index`. */
   persisted(index: number): void {
     this.#entries.persisted(index);
   }
 
-  /** An entry was applied to the tables of this node. @param leads whether it leads */
+  /** Call when an entry is applied on this node. @param leads whether this node leads */
   applied({ index, term, changes }: AppliedEntry, leads: boolean): void {
     this.#entries.committed(index, term);
     const isNew = index > this.#bornAtIndex;
@@ -57,7 +57,7 @@ export class NodeSpans {
     }
   }
 
-  /** The same, and what Redis shows by it is told. */
+  /** Wraps the applier so that it ends the `redis apply` spans. */
   watched(applier: Applier): Applier {
     return {
       appliedIndex: () => applier.appliedIndex(),
@@ -70,27 +70,27 @@ export class NodeSpans {
     };
   }
 
-  /** A schedule submits a task; returns its traceparent, which is empty where it is not traced. */
+  /** Traces a schedule's submission. Returns its traceparent, which is empty if it is not traced. */
   scheduled(task: TaskDefinition): string {
     return sendScheduled(this.#tracing, task);
   }
 
-  /** This node leads, and has stored a step. */
+  /** Call when this leader has stored a step. */
   stepStored(step: StepWrite): void {
     this.#attempts.stepStored(step);
   }
 
-  /** This node leads no more. */
+  /** Call when this node steps down. */
   deposed(): void {
     this.#entries.deposed();
   }
 
-  /** Tasks were read in Redis that the log has told of long ago. */
+  /** Registers tasks that were read from Redis, whose submission may be long past. */
   found(tasks: Iterable<TaskDefinition>): void {
     for (const task of tasks) this.#tasks.learn(task);
   }
 
-  /** The logger with what ties its lines to the span of an attempt, where its task is traced. */
+  /** Adds the attempt's trace and span IDs to a logger, if its task is traced. */
   loggerOf(logger: Logger, { traceparent, taskId, fence }: TracedAttempt): Logger {
     const context = isSampled(traceparent) && attemptContext(traceparent, taskId, fence);
     if (!context) return logger;
@@ -98,7 +98,7 @@ export class NodeSpans {
     return logger.child({ [logField.traceId]: traceId, [logField.spanId]: spanId });
   }
 
-  /** Sends what has not been sent, for up to a second. */
+  /** Flushes pending spans, for up to a second. */
   close(): Promise<void> {
     return this.#tracing.close();
   }

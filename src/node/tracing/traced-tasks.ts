@@ -1,15 +1,15 @@
-// The tasks whose traces are recorded, as this node has read of them in the log: a few of many, which is why
-// the others cost one look at an empty string.
+// Tracks the tasks whose traces are sampled, as this node sees them in the log. An untraced task costs only a
+// check of an empty string.
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { isSampled, type TraceCarrier } from "../../platform/tracing/trace-context.js";
 
-/** Past it the oldest are forgotten: what becomes of them is then missing in their traces. */
+/** Beyond this limit the oldest are evicted, and their later spans are lost. */
 const MAX_TASKS = 100_000;
 
 export interface TracedTask extends TraceCarrier {
   readonly type: string;
   readonly queue: string;
-  /** Fence of the attempt before the running one; 0 where there was none. */
+  /** The fence of the previous attempt, or 0. */
   previousFence: number;
 }
 
@@ -20,7 +20,7 @@ export class TracedTasks {
     return this.#byId.size === 0 ? undefined : this.#byId.get(id);
   }
 
-  /** Of a task that is not traced nothing is kept. */
+  /** Ignores tasks that are not traced. */
   learn({ id, traceparent, tracestate, type, queue }: TaskDefinition): void {
     if (!isSampled(traceparent) || this.#byId.has(id)) return;
     this.#byId.set(id, { traceparent, tracestate, type, queue, previousFence: 0 });

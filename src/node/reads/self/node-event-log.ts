@@ -1,28 +1,28 @@
-// What this node did of late that its log does not show: elections, its lease, its links. Bounded; what is
-// told again and again, as by a node that is cut off, is kept now and then.
+// Records this node's recent events that the Raft log does not show: elections, its lease and its links. It is
+// bounded, and repeated events, such as those of a partitioned node, are rate-limited.
 import { type NodeHappening, VoteRefusal, MemberChange } from "../../../gen/mesh/v1/node_watch.js";
 import type { Clocks } from "../../../queue/log-time/clocks.js";
 import type { RaftEvent, Membership } from "../../../raft/index.js";
 
 export type EventKind = NonNullable<NodeHappening["kind"]>;
 
-/** More than the last ten minutes of a node that is cut off all the time. */
+/** Covers more than ten minutes of a continuously partitioned node. */
 const MAX_KEPT = 500;
-/** How often the same is told. */
+/** Minimum interval between identical events. */
 const SAME_EVERY_MS = 5_000;
-/** Happenings of which it is remembered when they were told last. */
+/** Number of distinct events tracked for rate limiting. */
 const MAX_TOLD = 64;
-/** The clock shows whole milliseconds: past this difference it was set. */
+/** The wall clock has millisecond resolution, so a larger difference means that it was adjusted. */
 const CLOCK_SET_MS = 2;
 
 export class NodeEventLog {
-  /** Tells this process from those before and after it. */
+  /** Distinguishes this process from earlier and later ones. */
   readonly process: number;
   readonly #clocks: Clocks;
   readonly #told = new Map<string, number>();
   #kept: NodeHappening[] = [];
   #sequence = 0;
-  /** How far the wall clock is ahead of the monotonic one, which tells parts of a millisecond. */
+  /** The wall clock's offset from the monotonic clock, which has sub-millisecond resolution. */
   #wallAheadMs = performance.timeOrigin;
 
   constructor(clocks: Clocks) {
@@ -31,8 +31,8 @@ export class NodeEventLog {
   }
 
   /**
-   * Notes that something happened now.
-   * @param repeats the same text for what may come again and again; empty for what is told each time
+   * Records an event at the current time.
+   * @param repeats a key for rate limiting identical events, or empty to always record
    */
   note(term: number, kind: EventKind, repeats = ""): void {
     const atMs = this.nowMs();
@@ -42,7 +42,7 @@ export class NodeEventLog {
     if (this.#kept.length > 2 * MAX_KEPT) this.#kept = this.#kept.slice(-MAX_KEPT);
   }
 
-  /** What came after a sequence number, oldest first. */
+  /** The events after a sequence number, oldest first. */
   after(sequence: number): readonly NodeHappening[] {
     const missing = Math.min(this.#sequence - sequence, MAX_KEPT);
     return missing <= 0 ? [] : this.#kept.slice(-missing);
@@ -61,7 +61,7 @@ export class NodeEventLog {
     return false;
   }
 
-  /** Wall clock with parts of a millisecond: happenings of several nodes are to be put in order. */
+  /** Wall clock time with sub-millisecond resolution, for ordering the events of several nodes. */
   nowMs(): number {
     const aheadMs = this.#clocks.wallMs() - this.#clocks.monotonicMs();
     if (Math.abs(aheadMs - this.#wallAheadMs) > CLOCK_SET_MS) this.#wallAheadMs = aheadMs;
@@ -69,7 +69,7 @@ export class NodeEventLog {
   }
 }
 
-// What Raft did, as the chronicle keeps it.
+// Converts Raft events into entries of the node's event log.
 
 const REJECTIONS = {
   "hears-leader": VoteRefusal.HEARS_LEADER,
@@ -78,14 +78,13 @@ const REJECTIONS = {
   "known-term": VoteRefusal.KNOWN_TERM,
 } as const;
 
-/** What is known of this node beside the happening itself. */
+/** Node state that an event does not carry. */
 export interface RaftSurroundings {
-  /** Milliseconds since a leader was heard from; undefined where none was. */
+  /** Time since a leader was last heard from, if ever. */
   readonly silentMs: (ticks: number | undefined) => number | undefined;
   readonly voters: () => number;
 }
 
-/** Notes one happening of this node's Raft. */
 export function noteRaft(
   nodeEventLog: NodeEventLog,
   happening: RaftEvent,
@@ -135,7 +134,7 @@ export function noteRaft(
   }
 }
 
-// What differs between two configurations, member by member.
+// Computes the differences between two configurations, by member.
 
 export interface ChangedMember {
   readonly id: string;
@@ -144,7 +143,7 @@ export interface ChangedMember {
 
 type Standing = "voter" | "learner";
 
-/** While a configuration is joint, those who vote in either of its halves count as voters. */
+/** In a joint configuration, the voters of both sides count as voters. */
 export function memberChanges(before: Membership, now: Membership): readonly ChangedMember[] {
   const [old, current] = [standings(before), standings(now)];
   const ids = new Set([...old.keys(), ...current.keys()]);

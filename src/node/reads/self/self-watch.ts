@@ -1,5 +1,5 @@
-// Tells those who watch this node how it stands and what it did: when there is news, a few times a second at
-// most, and now and then that it lives. Costs nothing while nobody watches.
+// Streams this node's status and events to watchers, at most a few times per second, with heartbeats in
+// between. It does no work without watchers.
 import { setTimeout as pause } from "node:timers/promises";
 import {
   NodeStanding,
@@ -16,11 +16,11 @@ import { wireActiveRule } from "../../../rpc/links/link-rule-codec.js";
 import type { PeerLinks } from "../../transport/peer-links.js";
 import type { NodeEventLog } from "./node-event-log.js";
 
-/** How often is looked for news. */
+/** Poll interval. */
 const LOOK_MS = 250;
-/** Longest silence: whoever hears nothing for longer hears the node no more. */
+/** Heartbeat interval. A longer silence means that the watcher has lost the node. */
 const LIFE_SIGN_MS = 1_000;
-/** The standing is told so often though nothing of it has changed but times. */
+/** The status is resent at this interval even if only its times have changed. */
 const STANDING_MS = 5_000;
 
 export class SelfWatch {
@@ -33,7 +33,7 @@ export class SelfWatch {
     this.#standing = standing;
   }
 
-  /** What is new to whoever knows `known`, until `signal` is aborted or the node stops. */
+  /** Yields everything newer than `known`, until `signal` is aborted or the node stops. */
   async *watch(known: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse> {
     const ended = AbortSignal.any([signal, this.#closing.signal]);
     const { process } = this.#nodeEventLog;
@@ -61,18 +61,18 @@ export class SelfWatch {
     }
   }
 
-  /** Whoever watches is told no more. */
+  /** Ends every watch. */
   close(): void {
     this.#closing.abort();
   }
 }
 
-// How this node stands now, by its own account: Raft, log, lease, work and links.
+// Builds this node's own status: Raft, log, lease, work and links.
 
 type ActiveRule = Parameters<typeof wireActiveRule>[0];
 
 export interface OwnStandingParts {
-  /** What does not change while the process runs. */
+  /** Constant for the lifetime of the process. */
   readonly self: Pick<NodeStanding, "id" | "address" | "concurrency" | "pid"> & {
     readonly labels: readonly string[];
   };
@@ -85,7 +85,7 @@ export interface OwnStandingParts {
   readonly stalls: () => number;
   readonly links: Pick<PeerLinks, "status">;
   readonly roundTripMs: (peer: string) => number | undefined;
-  /** Of the links of this node. */
+  /** Fault injection rules on this node's links. */
   readonly rules: () => readonly ActiveRule[];
   readonly totals: () => TaskTotals;
 }
@@ -128,7 +128,7 @@ export function ownStanding(parts: OwnStandingParts): NodeStanding {
   };
 }
 
-/** The standing without what changes by itself as time goes by: differs only where there is news. */
+/** The status without the fields that change with time alone, for detecting real changes. */
 function withoutTimes(standing: NodeStanding): NodeStanding {
   return {
     ...standing,
@@ -153,12 +153,13 @@ function linksOf({ links, roundTripMs }: OwnStandingParts, { peers }: RaftStatus
   }));
 }
 
-// How many tasks went through the log since this process began to apply it: for rates, which are differences.
+// Counts the tasks in the log entries that this process has applied. Readers compute rates from the
+// differences.
 
 export class TotalsOfTasks {
   readonly #totals = { submitted: 0, started: 0, completed: 0, failed: 0 };
 
-  /** Counts what an entry did. */
+  /** Counts the changes of an entry. */
   count(changes: readonly QueueChange[]): void {
     const totals = this.#totals;
     for (const change of changes) {
