@@ -1,4 +1,4 @@
-// A line that says what is being done, with the seconds that it has taken so far behind it on a terminal.
+// Prints a progress line, followed by the elapsed seconds on a terminal.
 import { performance } from "node:perf_hooks";
 import { clearInterval, setInterval } from "node:timers";
 

@@ -1,5 +1,5 @@
-// A vitest reporter that writes down how many tests passed and failed, and which were skipped with
-// which reason. vitest's JSON reporter leaves the reasons out.
+// A vitest reporter that records how many tests passed and failed, and which were skipped and why. vitest's
+// JSON reporter omits the reasons.
 import { writeFileSync } from "node:fs";
 
 /** @import { Reporter, TestCase, TestModule, TestResultSkipped } from "vitest/node" */
@@ -35,7 +35,7 @@ export default class FiguresReporter {
 }
 
 /**
- * What the test said as it was skipped, or what its name says that it needs: "… (needs chromium)".
+ * The test's skip note, or the requirement in its name: "… (needs chromium)".
  * @param {TestCase} test
  * @param {TestResultSkipped} result
  */

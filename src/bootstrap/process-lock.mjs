@@ -1,12 +1,11 @@
-// A lock that dies with its process, also after kill -9. Every contender publishes a file of its own
-// that carries its identity (pid, start time, and where pids mean that), then looks whether another
-// living one is there. Who publishes later sees who published earlier, so two can never both go ahead;
-// files of dead processes can be removed by anyone, because their names are never used again.
+// A lock that is released when its process exits, even after kill -9. Each contender creates its own file with
+// its identity (pid, start time and pid namespace), then checks for another live contender. The later one
+// always sees the earlier one, so both can never proceed. Anyone may remove a dead process's file, because file
+// names are never reused.
 //
-// A process in another container or on another host cannot be asked for by its pid: it renews its
-// file, and is taken for dead once the file has not moved for a while. Containers of one machine are
-// told apart by a lock of the kernel, too, where the package for it is there: this is plain Node,
-// which runs before there are packages.
+// A process in another container or on another host cannot be checked by pid. It renews its file instead, and
+// is considered dead once the file is stale. Containers on one machine also use a kernel lock if its package is
+// installed. This module is plain Node, because it runs before packages are installed.
 import { spawnSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import {
@@ -30,19 +29,19 @@ import { setTimeout as sleep } from "node:timers/promises";
 /**
  * @typedef {{ pid: number, startedAt: string }} ProcessIdentity
  * @typedef {ProcessIdentity & { place: string, host: string, hasKernelLock: boolean }} Holder
- * @typedef {{ release: () => void, lost: Promise<void> }} Lock `lost` resolves where another one has
- *   taken the lock, because this process stood still for so long that it was taken for dead
+ * @typedef {{ release: () => void, lost: Promise<void> }} Lock `lost` resolves if another process has
+ *   taken the lock, because this one stalled for long enough to be considered dead
  */
 
 const SUFFIX = ".lock";
 const RENEW_MS = 500;
-/** A file that has not moved for so long is that of a dead holder. */
+/** A holder whose file has not been renewed for this long is considered dead. */
 const STALE_MS = 3_000;
 const WATCH_MS = 100;
 
 /**
- * When a process started, in a form to compare only; undefined if there is no such process. With the
- * pid it names a process for good: pids are used again.
+ * A process's start time as an opaque string, or undefined if there is no such process. Pids are reused, so it
+ * takes both to identify a process.
  * @param {number} pid
  * @returns {string | undefined}
  */
@@ -59,7 +58,7 @@ export function startTimeOf(pid) {
   }
   const ps = spawnSync("ps", ["-o", "lstart=", "-p", String(pid)], {
     encoding: "utf8",
-    // The form of a date depends on both; contenders may run under different ones.
+    // The date format depends on the locale and time zone, which may differ between contenders.
     env: { ...process.env, LC_ALL: "C", TZ: "UTC" },
   });
   const text = typeof ps.stdout === "string" ? ps.stdout.trim() : "";
@@ -75,9 +74,9 @@ export function isAlive(identity) {
 }
 
 /**
- * Takes the lock `name` in `folder` if no living process holds it; a holder elsewhere is watched for
- * up to three seconds first.
- * @param {string} folder it is made if missing
+ * Takes the lock `name` in `folder` unless a live process holds it. A holder in another container or on another
+ * host is first watched for up to three seconds.
+ * @param {string} folder created if missing
  * @param {string} name
  * @returns {Promise<{ kind: "taken", lock: Lock } | { kind: "held", by: Holder }>}
  */
@@ -110,7 +109,7 @@ export async function tryLock(folder, name) {
 }
 
 /**
- * Waits for the lock; `onWait` is told once whom it waits for.
+ * Waits for the lock. `onWait` is called once with the current holder.
  * @param {string} folder
  * @param {string} name
  * @param {(holder: Holder) => void} onWait
@@ -123,13 +122,13 @@ export async function waitForLock(folder, name, onWait) {
     if (attempt.kind === "taken") return attempt.lock;
     if (!told) onWait(attempt.by);
     told = true;
-    // Contenders that met back off by chance, so that one of them gets through.
+    // A random backoff lets one of several colliding contenders succeed.
     await sleep(50 + Math.random() * 200);
   }
 }
 
 /**
- * A holder as it is told to people.
+ * Describes a holder for messages.
  * @param {Holder} holder
  * @returns {string}
  */
@@ -163,14 +162,14 @@ async function livingHolder(folder, name, own, hasKernelLock) {
  * @param {boolean} hasKernelLock
  */
 async function lives(holder, file, hasKernelLock) {
-  // One kernel gives its lock to one of them: the other has let go of it, and so has ended.
+  // The kernel lock is exclusive. This process has it, so the other has released it and is gone.
   const isSameKernel = bootOf(holder.place) !== "" && bootOf(holder.place) === bootOf(ownPlace());
   if (isSameKernel && hasKernelLock && holder.hasKernelLock) return false;
   return holder.place === ownPlace() ? isAlive(holder) : isRenewed(file);
 }
 
 /**
- * The holder that the kernel knows of, as far as its file is there.
+ * The holder of the kernel lock, if its file exists, or else a placeholder.
  * @param {string} folder
  * @param {string} name
  * @returns {Holder}
@@ -202,7 +201,7 @@ function ownHolder(hasKernelLock) {
 }
 
 /**
- * Asks the kernel for a file, until it is closed.
+ * Tries to take a kernel lock on a file. The lock lasts until the file is closed.
  * @param {string} file
  * @returns {{ answer: "taken" | "held" | "unsupported", release: () => void }}
  */
@@ -221,7 +220,7 @@ function kernelLock(file) {
 }
 
 /**
- * A file just made may be empty still; it is one of here then, or it will be seen to stand still.
+ * A new file may still be empty. Its holder is then judged by whether the file is renewed.
  * @param {string} path
  * @param {string} file
  * @param {string} name
@@ -250,13 +249,13 @@ function renew(file, lose) {
     utimesSync(file, now, now);
   } catch (error) {
     const code = error instanceof Error && "code" in error ? error.code : undefined;
-    // A disk that fails is found out by who writes to it.
+    // Other disk failures are left for the disk's writers to detect.
     if (code === "ENOENT" || code === "ESTALE") lose();
   }
 }
 
 /**
- * Whether the holder elsewhere goes on renewing its file; no event tells of other hosts.
+ * Whether a remote holder is still renewing its file. It polls, because changes by other hosts raise no event.
  * @param {string} file
  */
 async function isRenewed(file) {
@@ -279,7 +278,7 @@ function bootOf(place) {
   return place.includes(" ") ? place.split(" ")[0] : "";
 }
 
-/** Within which a pid names a process: this boot of this machine, and this container of it. */
+/** Identifies the scope in which pids are unique: this boot of this machine, and this container. */
 function ownPlace() {
   if (process.platform !== "linux") return hostname();
   try {

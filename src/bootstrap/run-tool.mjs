@@ -1,5 +1,4 @@
-// Runs one tool as a child, either in the open or with its output kept until it is known whether
-// anyone needs to see it.
+// Runs a tool as a child process, and either shows its output or captures it.
 import { Buffer } from "node:buffer";
 import { spawn } from "node:child_process";
 import { performance } from "node:perf_hooks";
@@ -9,11 +8,11 @@ import { performance } from "node:perf_hooks";
  */
 
 /**
- * Runs a tool to its end and keeps what it says.
+ * Runs a tool to completion and captures its output.
  * @param {string} command
  * @param {readonly string[]} args
- * @param {{ cwd: string, env?: NodeJS.ProcessEnv, show?: boolean }} options `show` lets the output
- *   through as it comes
+ * @param {{ cwd: string, env?: NodeJS.ProcessEnv, show?: boolean }} options `show` passes the output
+ *   through instead
  * @returns {Promise<ToolResult>}
  */
 export function runTool(command, args, options) {

@@ -1,6 +1,6 @@
-// Makes a fresh clone ready to run: packages, generated code, build. Each step is done only where
-// its inputs have changed, and two processes in one clone take turns. Plain Node, because it runs
-// before there are packages.
+// Prepares a fresh clone to run: installs packages, generates code and builds. A step runs only if its inputs
+// have changed, and a lock serializes processes in one clone. It is plain Node, because it runs before packages
+// are installed.
 import { createHash } from "node:crypto";
 import {
   cpSync,
@@ -25,7 +25,7 @@ const OLDEST_NODE = [20, 20];
 
 const STALE_CHUNKS_KEPT_MS = 24 * 60 * 60 * 1_000;
 
-/** Thrown when a step fails; `output` is what its tool said. */
+/** Thrown when a step fails. `output` is its tool's output. */
 export class SetupError extends Error {
   /** @override */
   name = "SetupError";
@@ -40,7 +40,7 @@ export class SetupError extends Error {
 }
 
 /**
- * Does what is missing, and says so in a line per step on standard error.
+ * Runs the missing steps, printing one line per step on standard error.
  * @throws {SetupError}
  */
 export async function setup() {
@@ -57,14 +57,14 @@ export async function setup() {
     say(`another process (${describeHolder(by)}) is setting this clone up; waiting for it`),
   );
   try {
-    // Looked at again step by step: the one waited for may have done it, and a step changes the next.
+    // Check each step again: the previous lock holder may have done it, and each step affects the next.
     for (const step of steps) if (step.isMissing()) await step.run();
   } finally {
     lock.release();
   }
 }
 
-/** Prints a failed setup: one line, then the tool's own words. @param {unknown} error */
+/** Prints a setup failure in one line, followed by the tool's output. @param {unknown} error */
 export function printSetupError(error) {
   if (!(error instanceof SetupError)) throw error;
   console.error(`taskmesh: ${error.message}`);
@@ -92,8 +92,8 @@ function checkNode() {
   );
 }
 
-// npm notes in node_modules/.package-lock.json what it has installed, once it has ended: comparing
-// that with package-lock.json tells a missing, outdated or half-done installation by content.
+// npm writes node_modules/.package-lock.json when an install finishes. Comparing it with package-lock.json
+// detects a missing, outdated or partial install.
 function packagesMissing() {
   const installed = readJson("node_modules/.package-lock.json")?.packages;
   const wanted = readJson("package-lock.json")?.packages;
@@ -177,7 +177,7 @@ async function step(title, command, args) {
   if (!result.ok) throw new SetupError(`${title} failed: ${result.exit}`, result.output);
 }
 
-// Files that the compiler does not carry over: Lua scripts.
+// Copies the files that the compiler does not emit, such as Lua scripts.
 function copyAssets() {
   for (const file of sourceFiles()) {
     if (/\.(ts|mjs)$/.test(file)) continue;
@@ -189,12 +189,12 @@ function copyAssets() {
   }
 }
 
-// What stays in dist after its source is gone could still be imported.
+// Removes build output whose source is gone, because it could still be imported.
 /** @param {number} startedMs when the build began */
 function removeOrphans(startedMs) {
   const dist = join(packageRoot, "dist");
   for (const file of filesBelow(dist)) {
-    // Vite empties its folder by itself.
+    // Vite empties its own folder.
     if (isOfDashboard(file)) continue;
     const [, stem, ending] = /^(.*?)\.([cm]?js|d\.m?ts)(\.map)?$/.exec(file) ?? [];
     if (stem === undefined) continue;
@@ -206,7 +206,7 @@ function removeOrphans(startedMs) {
   }
 }
 
-// A mesh that runs may load some of its parts later: they have the hash of their build in their names.
+// Old chunks are kept, because a running mesh may load them lazily. Their names include their build's hash.
 /** @param {string} file below dist */
 function keptMsOf(file) {
   return file.startsWith(`chunks${sep}`) ? STALE_CHUNKS_KEPT_MS : 0;
@@ -234,7 +234,7 @@ function writeStamp(name, hash) {
   writeFileSync(stampFile(name), hash);
 }
 
-/** Hash of all that the generated code depends on. */
+/** A hash of the inputs of the generated code. */
 export function generatedHash() {
   const protos = filesBelow(join(packageRoot, "proto")).map((file) => join("proto", file));
   const tools = ["ts-proto", "@bufbuild/buf"].map((name) => `node_modules/${name}/package.json`);
@@ -261,7 +261,7 @@ function dashboardHash() {
   return hashOf(["vite.config.ts", "package-lock.json", ...sources]);
 }
 
-// Files of src that run in Node.js, without the stamp of the generated code, which changes with no source.
+// The files in src that run in Node.js. Excludes the generated code's stamp, which is not a source.
 function sourceFiles() {
   return filesBelow(join(packageRoot, "src")).filter(
     (file) => !file.endsWith(".stamp") && !isOfDashboard(file),

@@ -1,8 +1,8 @@
 #!/usr/bin/env node
-// The command `taskmesh`: sets up what is missing, then hands over to the built CLI in this process.
+// The `taskmesh` command. It runs any missing setup, then the built CLI in this process.
 import { printSetupError, setup } from "./setup.mjs";
 
-// A shell that completes a line asks at each press of the key: nothing is built for that.
+// Shell completion runs on every key press, so it skips the setup.
 const isKeyPress = process.argv[2] === "completion" && process.argv[3] === "answer";
 try {
   if (!isKeyPress) await setup();

@@ -1,5 +1,5 @@
-// The command `npm test`: sets up what is missing, checks the house, then runs every test. All checks
-// run even where one fails; the last line says how it went.
+// The `npm test` command. It runs any missing setup, the static checks and then the tests. All checks run even
+// if one fails, and the last line is a summary.
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -50,7 +50,7 @@ const CHECKS = [
   { name: "wire format", script: BUF, args: ["lint"] },
 ];
 
-/** As many as there are cores in the smallest machine this is meant for. */
+/** The number of cores of the smallest supported machine. */
 const CHECKS_AT_A_TIME = 2;
 
 /** @type {Figures} */
@@ -94,7 +94,7 @@ async function runChecks(checks) {
 }
 
 /**
- * Runs vitest for people, with a reporter besides that writes the figures down.
+ * Runs vitest with its default reporter and one that records the counts.
  * @param {readonly string[]} args
  * @param {string | undefined} redisServer
  */
@@ -114,10 +114,10 @@ async function runTests(args, redisServer) {
   figures.passed += told?.passed ?? 0;
   figures.failed += told?.failed ?? 0;
   figures.skipped += told?.skipped.length ?? 0;
-  // A run that ended badly without a failed test is a failure of its own.
+  // A failed run without a failed test counts as one failure.
   if (!result.ok && (told === undefined || told.failed === 0)) figures.failed += 1;
   for (const test of told?.skipped ?? []) {
-    // A filter on the command line skips tests, too; only a whole run is held to give reasons.
+    // A command-line filter also skips tests, so only a full run requires a reason.
     if (test.reason !== "") console.log(`skipped  ${test.name}: ${test.reason}`);
     else if (args.length === 0) {
       console.log(`FAILED  ${test.name} is skipped and names no missing tool`);
@@ -138,7 +138,7 @@ function readFigures(file) {
   }
 }
 
-// The built CLI knows how to find a Redis server and how to have one installed.
+// Uses the built CLI to find or install a Redis server.
 async function provideRedis() {
   const module = new URL("../../dist/cli/launcher/redis/redis-server.js", import.meta.url);
   const { ensureRedisServer } = await import(module.href);
@@ -149,7 +149,7 @@ async function provideRedis() {
     );
     return program;
   } catch (error) {
-    // The tests that need it fail or are skipped by name; the others can still tell something.
+    // Tests that need Redis fail or are skipped by name, but the others can still run.
     console.error(`taskmesh: ${error instanceof Error ? error.message : String(error)}`);
     figures.failed += 1;
     return undefined;

@@ -1,5 +1,5 @@
-// Entry of the processes that `up` starts: the built CLI without the setup before it, tied to the life
-// of `up`.
+// The entry point of the processes that `up` starts. It runs the built CLI without setup, and exits when `up`
+// does.
 import { tieToParent } from "../platform/lifeline/lifeline.js";
 import { run } from "./main.js";
 

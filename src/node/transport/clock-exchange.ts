@@ -1,25 +1,25 @@
-// Finds out what the clocks of other nodes show: a reading goes along with what is sent to a peer anyhow, about
-// once a second, and its stamp comes back with what the peer sends next, so that the way is known.
+// Samples the clocks of other nodes. About once a second, a reading is piggybacked on a message to a peer. The
+// peer echoes its stamp with its next message, which gives the round-trip time.
 import type { ClockReading } from "../../gen/raft/v1/raft.js";
 import type { Clocks } from "../../queue/log-time/clocks.js";
 import type { ClockSample } from "../../queue/log-time/real-time.js";
 
 /** How often a peer is asked for its clock. */
 const ASK_EVERY_MS = 1_000;
-/** A round trip that was measured longer ago says nothing any more. */
+/** An older round-trip measurement is stale. */
 const ROUND_TRIP_FRESH_MS = 3 * ASK_EVERY_MS;
-/** Stamps of a peer that may still come back; older ones are forgotten. */
+/** Outstanding stamps per peer. Older ones are discarded. */
 const MAX_OUTSTANDING = 16;
-/** So that stamps of this process are not taken for those of the one before it. */
+/** Stamps start at a random value in this range, so that they differ from those of the previous process. */
 const STAMPS = 2 ** 48;
 
 interface Peer {
-  /** By stamp, when it was sent; the oldest first. */
+  /** Send times by stamp, oldest first. */
   readonly sent: Map<number, number>;
   askedAtMs: number;
   /** The peer's newest stamp, not sent back yet. */
   owed: { readonly stamp: number; readonly atMs: number } | undefined;
-  /** The newest one, and when it ended. */
+  /** The latest measurement, and when it was taken. */
   roundTrip: { readonly ms: number; readonly atMs: number } | undefined;
 }
 
@@ -33,7 +33,7 @@ export interface ClockExchangeParts {
 
 export class ClockExchange {
   readonly #parts: ClockExchangeParts;
-  /** Bounded by the members there have been. */
+  /** Bounded by the number of past and present members. */
   readonly #peers = new Map<string, Peer>();
   #stamp: number;
 
@@ -42,7 +42,7 @@ export class ClockExchange {
     this.#stamp = Math.floor(parts.random() * STAMPS);
   }
 
-  /** What goes along with the next messages to a peer; undefined where nothing is due. */
+  /** The reading to attach to the next messages to a peer, if one is due. */
   toSend(peerId: string): ClockReading | undefined {
     const { clocks } = this.#parts;
     const nowMs = clocks.monotonicMs();
@@ -59,7 +59,7 @@ export class ClockExchange {
     };
   }
 
-  /** A peer has told what its clock shows. */
+  /** Handles a peer's clock reading. */
   received(peerId: string, { wallMs, stamp, echo, echoHeldMs }: ClockReading): void {
     const { clocks, isMember, onSample } = this.#parts;
     if (!isMember(peerId)) return;
@@ -74,7 +74,7 @@ export class ClockExchange {
     onSample(peerId, { wallMs, roundTripMs });
   }
 
-  /** How long a message and its answer travel, in milliseconds; undefined where it is not known of late. */
+  /** The round-trip time to a peer, or undefined if there is no recent measurement. */
   roundTripMs(peerId: string): number | undefined {
     const roundTrip = this.#peers.get(peerId)?.roundTrip;
     if (roundTrip === undefined) return undefined;

@@ -1,5 +1,5 @@
-// Holds back messages that only announce a commit, if the follower has no use for it yet. The next
-// append carries the same news, which saves two messages per follower. Raft tolerates any delay.
+// Delays messages that only announce a commit, if the follower does not need it yet. The next append carries
+// the same commit index, which saves two messages per follower. Raft tolerates any delay.
 import { DEFER_MS } from "../../queue/state/deferral.js";
 import type { Message, RaftTransport } from "../../raft/index.js";
 

@@ -1,5 +1,5 @@
-// Every Raft message to another node leaves through here, on one long-lived stream per peer. A link
-// can be impaired on purpose; a message that cannot be sent at once is dropped: Raft sends again.
+// Sends Raft messages to other nodes, on one long-lived stream per peer. Links support fault injection. A
+// message that cannot be sent immediately is dropped, and Raft resends it.
 import { type ChannelCredentials, type ClientDuplexStream, credentials } from "@grpc/grpc-js";
 import { type Caller, introducedTo, successorIn } from "../../rpc/transport/caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
@@ -14,36 +14,36 @@ import type { Message } from "../../raft/index.js";
 import { EXPECTED_NODE } from "../../security/tls/grpc-credentials.js";
 import { encodeExchange } from "./raft-codec.js";
 
-/** Messages that wait for a slow peer; past it they are dropped. */
+/** Limit on the messages queued for a slow peer. Further ones are dropped. */
 const MAX_QUEUED_BYTES = 32 * 1024 * 1024;
-/** A link that broke is tried again at once, then after these, twice as long each time. */
+/** A broken link is retried immediately, then with exponential backoff between these limits. */
 const RECONNECT_MIN_MS = 50;
 const RECONNECT_MAX_MS = 1_000;
-/** gRPC keeps nothing of the system's error but its text. */
+/** gRPC keeps only the text of the system error. */
 const NOBODY_LISTENS = "ECONNREFUSED";
 
 export interface PeerLinksOptions {
   readonly meshId: string;
-  /** This node's mesh, told with each stream. Default: by the messages alone. */
+  /** Identifies this node's mesh on each stream. By default, only the messages do. */
   readonly caller?: Caller | undefined;
-  /** Of the log that stands for a member; what is for it is not for one of before. Default: any. */
+  /** A member's current incarnation, so that an earlier one rejects its messages. Default: any. */
   readonly incarnationOf?: (nodeId: string) => number;
-  /** This node, as each stream introduces it. */
+  /** This node's introduction, sent on each stream. */
   readonly self: Introduction;
-  /** Where a member is reached now. */
+  /** A member's current address. */
   readonly addressOf: (nodeId: string) => string | undefined;
-  /** What was on its way to the peer is lost. */
+  /** Called when the messages in flight to a peer are lost. */
   readonly onUnreachable: (nodeId: string) => void;
-  /** Nothing listens at the peer's address: its process has most likely ended. */
+  /** Called when nothing listens at a peer's address, so its process has probably exited. */
   readonly onGone: (nodeId: string) => void;
-  /** A peer is of a mesh that has taken the place of this one after a disaster. */
+  /** Called when a peer belongs to a mesh that replaced this one in a disaster recovery. */
   readonly onSuperseded?: ((meshId: string) => void) | undefined;
   /** Default: no TLS. */
   readonly credentials?: ChannelCredentials | undefined;
-  /** What arrives of messages to a peer where its link loses and repeats some. Default: all. */
+  /** Applies injected loss and duplication to the messages for a peer. Default: none. */
   readonly surviving?:
     ((nodeId: string, messages: readonly Message[]) => readonly Message[]) | undefined;
-  /** What the peer is told of this node's clock along with the next messages. Default: nothing. */
+  /** The clock reading to attach to the next messages to a peer. Default: none. */
   readonly clockFor?: (nodeId: string) => ClockReading | undefined;
   /** Sent with every request; see `RaftNode.loopDelayMs`. */
   readonly loopDelayMs?: () => number;
@@ -64,10 +64,7 @@ export class PeerLinks {
     this.#options = options;
   }
 
-  /**
-   * Sends messages to those they are for, in order; what a broken link cannot take is lost, as Raft
-   * expects.
-   */
+  /** Sends messages to their peers in order. A broken link drops them, which Raft tolerates. */
   send(messages: readonly Message[]): void {
     const byPeer = new Map<string, Message[]>();
     for (const message of messages) {
@@ -78,27 +75,27 @@ export class PeerLinks {
     for (const [peer, batch] of byPeer) this.#link(peer).send(batch);
   }
 
-  /** Tells peers that are sent nothing else where this node is reached. */
+  /** Announces this node's address to peers that it sends nothing else. */
   introduce(peers: Iterable<string>): void {
     for (const peer of peers) if (peer !== this.#options.self.nodeId) this.#link(peer).introduce();
   }
 
-  /** A peer has just reached this node: so it can be reached, and is tried without further wait. */
+  /** The peer has just contacted this node, so reconnect to it without waiting for the backoff. */
   heardFrom(peer: string): void {
     this.#links.get(peer)?.retryNow();
   }
 
-  /** Each link with its counts, whether it stands or not. */
+  /** The state and counters of every link. */
   status(): readonly LinkStatus[] {
     return [...this.#links.values()].map((link) => link.status());
   }
 
-  /** Whether the stream to a node stands, as far as is known. */
+  /** Whether the stream to a node is known to be up. */
   isConnected(nodeId: string): boolean {
     return this.#links.get(nodeId)?.status().connected ?? false;
   }
 
-  /** Ends every stream; messages that wait are dropped. */
+  /** Closes every stream, and drops queued messages. */
   close(): void {
     for (const link of this.#links.values()) link.close();
     this.#links.clear();
@@ -118,16 +115,19 @@ class PeerLink {
   readonly #peer: string;
   readonly #options: PeerLinksOptions;
   #stream: ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined;
-  /** The stream on which this node has said who it is. */
+  /** The stream on which this node has introduced itself. */
   #introducedOn: ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined;
   #client: RaftServiceClient | undefined;
   #address: string | undefined;
   #connected = false;
-  /** What waits on the present stream; what an older stream took with it counts no more. */
+  /**
+   * Bytes queued on the current stream. It is replaced with the stream, so old write callbacks do not affect
+   * it.
+   */
   #queue = { bytes: 0 };
   #sent = 0;
   #dropped = 0;
-  /** Attempts since the link last stood for a while. */
+  /** Failures since the link was last stable. */
   #failures = 0;
   #connectedAtMs = 0;
   #notBeforeMs = 0;
@@ -168,10 +168,10 @@ class PeerLink {
     }
   }
 
-  /** Ends the wait for the next try, if there is one. */
+  /** Skips the backoff, if there is one. */
   retryNow(): void {
     if (this.#stream !== undefined) return;
-    // A new client, since one that has failed before keeps a backoff of its own.
+    // Use a new client, because one that has failed keeps its own backoff.
     this.#readdress(this.#address);
     this.#open();
   }
@@ -193,7 +193,7 @@ class PeerLink {
     this.#client = undefined;
   }
 
-  /** What this node says of itself, once for each stream. */
+  /** Returns this node's introduction once per stream. */
   #introduction(): Introduction | undefined {
     if (this.#introducedOn === this.#stream) return undefined;
     this.#introducedOn = this.#stream;
@@ -247,7 +247,7 @@ class PeerLink {
     this.#failures += 1;
     this.#notBeforeMs = nowMs + waitMs;
     clearTimeout(this.#reconnect);
-    // Also where nothing is to be sent: that is how a follower finds out that its leader is gone.
+    // Reconnect even with nothing to send. This is how a follower detects that its leader is gone.
     this.#reconnect = setTimeout(() => {
       this.#notBeforeMs = 0;
       this.#open();
@@ -269,12 +269,12 @@ class PeerLink {
   }
 }
 
-/** How long a link is left alone that has failed so many times in a row. */
+/** The backoff after this many consecutive failures. */
 function backoffMs(failures: number): number {
   return failures === 0 ? 0 : Math.min(RECONNECT_MAX_MS, RECONNECT_MIN_MS * 2 ** (failures - 1));
 }
 
-/** What the messages weigh, about: entries and chunks dominate. */
+/** The approximate size of the messages, which entries and chunks dominate. */
 function sizeOf(messages: readonly Message[]): number {
   let bytes = 0;
   for (const message of messages) {

@@ -1,5 +1,5 @@
-// Raft's words on the wire and in the core: messages are converted here, logs and snapshots in them
-// by raft-log-codec.ts and raft-snapshot-codec.ts.
+// Converts Raft messages and snapshots between their wire and core forms. raft-log-codec.ts converts log
+// entries.
 import type {
   ClockReading,
   ExchangeRequest,
@@ -31,8 +31,8 @@ import {
 } from "./raft-log-codec.js";
 
 /**
- * What one write on the stream to a peer holds.
- * @param introduction where this node is reached, with the first write of a stream
+ * Encodes one write on the stream to a peer.
+ * @param introduction this node's address, sent with the first write of a stream
  */
 export function encodeExchange(
   meshId: string,
@@ -49,7 +49,7 @@ export function decodeExchange(messages: readonly RaftMessage[]): readonly Messa
 }
 
 /**
- * What a peer has sent, if a node may have sent it.
+ * Decodes and validates a peer's messages.
  * @throws MalformedRaftMessage
  */
 export function receivedExchange(messages: readonly RaftMessage[]): readonly Message[] {
@@ -63,7 +63,6 @@ export function receivedExchange(messages: readonly RaftMessage[]): readonly Mes
   return received;
 }
 
-/** A message of Raft as it goes over the wire. */
 export function encodeMessage(message: Message): RaftMessage {
   const { from, to, term: ofTerm, admittedAt = 0 } = message;
   return { from, to, term: ofTerm, admittedAt, kind: encodeKind(message) };
@@ -223,7 +222,7 @@ export function decodeMessage(message: RaftMessage): Message {
 
 type SnapshotResult = Extract<Message, { kind: "snapshot-response" }>["result"];
 
-/** What a follower answers to a chunk of a snapshot. */
+/** Encodes a follower's response to a snapshot chunk. */
 function encodeSnapshotResult(result: SnapshotResult): SnapshotResponse["result"] {
   switch (result.kind) {
     case "progress":
@@ -249,7 +248,7 @@ function decodeSnapshotResult({ result }: SnapshotResponse): SnapshotResult {
   }
 }
 
-/** What a snapshot is of, as it goes over the wire with each chunk. */
+/** Encodes the snapshot metadata that is sent with each chunk. */
 function encodeSnapshotMeta(meta: SnapshotMeta): WireSnapshotMeta {
   const { index, term: ofTerm, membership, sizeBytes, checksum } = meta;
   return { index, term: ofTerm, membership: encodeMembership(membership), sizeBytes, checksum };

@@ -1,4 +1,4 @@
-// Entries of a log on the wire and in the core, and the messages that carry them or answer to them.
+// Converts log entries, and the messages that carry or acknowledge them, between their wire and core forms.
 import {
   type AppendRequest,
   type AppendResponse,
@@ -15,7 +15,7 @@ const WIRE_KINDS = {
   membership: WireEntryKind.MEMBERSHIP,
 } as const;
 
-/** An entry as it goes over the wire: its bytes are not copied. */
+/** Encodes an entry without copying its data. */
 export function encodeEntry(entry: Entry): WireEntry {
   const { buffer, byteOffset, byteLength } = entry.data;
   return {
@@ -60,7 +60,7 @@ function decodeEntries(prevLogIndex: number, entries: readonly WireEntry[]): rea
 
 type CatchUpResult = Extract<Message, { kind: "catch-up-response" }>["result"];
 
-/** What a voter answers to a candidate that catches up from it. */
+/** Encodes a voter's response to a candidate that is catching up from it. */
 export function encodeCatchUpResult(result: CatchUpResult): CatchUpResponse["result"] {
   switch (result.kind) {
     case "entries":
@@ -101,7 +101,7 @@ function decodeCatchUpResult({ prevLogIndex, result }: CatchUpResponse): CatchUp
 
 type AppendResult = Extract<Message, { kind: "append-response" }>["result"];
 
-/** What a follower answers to an append. */
+/** Encodes a follower's response to an append. */
 export function encodeAppendResult(result: AppendResult): AppendResponse["result"] {
   if (result.success) return { $case: "matchIndex", value: result.matchIndex };
   const { rejectedIndex, hintIndex, hintTerm } = result;

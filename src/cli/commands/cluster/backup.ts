@@ -1,4 +1,4 @@
-// `taskmesh backup`: writes what a node has on its disk to one file, while the node is at work.
+// `taskmesh backup`: writes a node's data to one file while the node runs.
 import path from "node:path";
 import type { Command } from "commander";
 import { baseCommand, type CommonOptions, configOf } from "../../context.js";
@@ -11,7 +11,6 @@ interface BackupCommandOptions extends CommonOptions {
   readonly json?: boolean;
 }
 
-/** The command `backup`. */
 export function backupCommand(): Command {
   return baseCommand("backup", "back up a node's data to a file, without stopping the node")
     .argument("<file>", "file to write, such as taskmesh-backup.tgz")

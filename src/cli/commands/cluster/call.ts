@@ -1,4 +1,4 @@
-// `taskmesh call`: any method of a node, with JSON for its messages, as grpcurl does it.
+// `taskmesh call`: calls any gRPC method of a node with JSON messages, like grpcurl.
 import type { Command } from "commander";
 import { baseCommand, type CommonOptions, configOf, duration } from "../../context.js";
 import { print, printJson } from "../../terminal/output.js";
@@ -15,7 +15,6 @@ interface CallOptions extends CommonOptions {
   readonly timeout?: number;
 }
 
-/** The command `call`. */
 export function callCommand(): Command {
   return baseCommand("call", "call a gRPC method on a node, or list the methods")
     .argument("[method]", "method name, such as mesh.v1.TaskService/GetTask")

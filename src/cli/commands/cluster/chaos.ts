@@ -1,5 +1,5 @@
-// `taskmesh chaos`: links between nodes, gateway and Redis, cut and slowed on purpose, and processes of nodes
-// frozen and killed.
+// `taskmesh chaos`: cuts or slows the links between nodes, the gateway and Redis, and freezes or kills node
+// processes.
 import { Command } from "commander";
 import type { LinkList, LinkReach } from "../../../rpc/links/link-control.js";
 import {
@@ -27,7 +27,7 @@ const LINKS = "/chaos/links";
 const EVERYTHING = "/chaos";
 const PEER = 'a node such as n2, "gateway" or "redis"';
 
-/** The command `chaos`; its options follow the name of what is to be done. */
+/** Options belong to the subcommands, so they follow the subcommand's name. */
 export function chaosCommand(): Command {
   return new Command("chaos")
     .description("inject and heal link and node faults (requires chaos.enabled)")
@@ -141,7 +141,7 @@ function row(link: Link): string[] {
   return [textOf(link.from), textOf(link.to), whatOf(link), heals, peersOf(link)];
 }
 
-/** The answer as JSON; or the line, and which peers do not know of it. */
+/** Prints the response as JSON, or else the line and the peers that could not be notified. */
 function tell(answer: Partial<LinkList>, { json }: ClientOptions, line: string | undefined): void {
   if (json === true) {
     printJson(answer);

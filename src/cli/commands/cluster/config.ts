@@ -1,5 +1,4 @@
-// `taskmesh config`: the configuration that the commands run with, checked, or shown with where each
-// value comes from.
+// `taskmesh config`: validates the effective configuration, or shows it with the source of each value.
 import { Command } from "commander";
 import { configLeaves } from "../../../platform/config/leaves.js";
 import type { LoadedConfig, ValueSource } from "../../../platform/config/load.js";
@@ -13,7 +12,7 @@ interface ConfigOptions extends CommonOptions {
   readonly set?: boolean;
 }
 
-/** The command `config`; its options follow the name of what is to be done. */
+/** Options belong to the subcommands, so they follow the subcommand's name. */
 export function configCommand(): Command {
   return new Command("config")
     .description("validate or show the configuration")
@@ -30,7 +29,7 @@ export function configCommand(): Command {
     );
 }
 
-// Faults are thrown by the reading itself, and told like those of every command.
+// Loading the config throws on errors, which are reported as for any command.
 function check(options: ConfigOptions): void {
   const { file } = serverConfigOf(options);
   if (options.json === true) printJson({ valid: true, file: file ?? null });

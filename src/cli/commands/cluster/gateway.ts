@@ -1,4 +1,4 @@
-// `taskmesh gateway`: the HTTP edge of the mesh, in this process.
+// `taskmesh gateway`: runs the mesh's HTTP gateway in this process.
 import type { Command } from "commander";
 import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
 import { processControl } from "../../launcher/process-requests.js";
@@ -8,7 +8,6 @@ interface GatewayOptions extends CommonOptions {
   readonly port?: number;
 }
 
-/** The command `gateway`. */
 export function gatewayCommand(): Command {
   return baseCommand("gateway", "run a gateway: HTTP for clients, gRPC to the nodes")
     .option("--port <port>", "HTTP port to listen on", integer("--port", 1, 65_535))
@@ -17,7 +16,7 @@ export function gatewayCommand(): Command {
       const flags =
         port === undefined ? [] : [{ variable: "--port", path: ["gateway", "port"], value: port }];
       const { config } = serverConfigOf(options, flags);
-      // Loaded here: the client commands need none of it.
+      // Loaded lazily, because the client commands do not need these modules.
       const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startGateway } = await import("../../../gateway/gateway.js");

@@ -20,7 +20,7 @@ import { print, printJson, paint } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { workerTable } from "./status.js";
 
-// `taskmesh drain`: takes a node out of work for good, and says when its process can be ended.
+// `taskmesh drain`: permanently drains a node, and reports when its process can be stopped.
 
 const POLL_MS = 500;
 
@@ -28,7 +28,6 @@ interface DrainOptions extends ClientOptions {
   readonly wait?: number;
 }
 
-/** The command `drain`. */
 export function drainCommand(): Command {
   return clientCommand("drain", "drain a node: it finishes its running tasks and gives up its vote")
     .argument("<node>", "node ID, such as n2")
@@ -76,7 +75,7 @@ async function whenDrained(
       await sleep(POLL_MS);
       const answer = await gateway.call<WorkersJson>("/workers");
       const found = objectsOf(answer.workers).find((one) => one.id === id);
-      // Its process has ended meanwhile, and it is no member any more.
+      // Its process has exited, and it is no longer a member.
       if (found === undefined) return { ...worker, state: "drained" };
       worker = found;
     }
@@ -84,9 +83,8 @@ async function whenDrained(
   });
 }
 
-// `taskmesh transfer`: hands leadership over.
+// `taskmesh transfer`: transfers leadership.
 
-/** The command `transfer`. */
 export function transferCommand(): Command {
   return clientCommand("transfer", "transfer leadership to another voter")
     .argument("[node]", "voter ID, such as n2 (default: the most up-to-date voter)")
@@ -110,12 +108,11 @@ async function transfer(to: string | undefined, options: ClientOptions): Promise
   print(`${textOf(id)} is the leader in term ${textOf(term)}`);
 }
 
-// `taskmesh verify`: holds Redis, the assignment table and the log against one another.
+// `taskmesh verify`: checks that Redis, the assignment table and the log are consistent.
 
-/** How long an audit may take, in milliseconds. */
+/** Timeout of the audit. */
 const VERIFY_MS = 600_000;
 
-/** The command `verify`. */
 export function verifyCommand(): Command {
   return clientCommand(
     "verify",
