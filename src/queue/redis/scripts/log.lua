@@ -1,9 +1,9 @@
--- Adds lines to the logs of tasks and keeps each log within its bounds, the newest lines. A log is a
--- stream; the id of a line is its place in all that was ever written to the log, in bytes from 1 on,
--- and its length. It goes with the task; lines of a task that is not there are dropped.
+-- Appends lines to task logs and trims each log to its newest lines. A log is a stream. A line's ID consists of
+-- its byte offset, from 1, in everything ever written to the log, and its length. A log is removed with its
+-- task, and lines for a missing task are dropped.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV     id, fence of its newest attempt, count, that many lines, and so on
--- Returns  how many were added
+-- Returns  the number of lines added
 --- @include "ahead.lua"
 local MAX_LINES, MAX_BYTES = 1000, 65536
 local added, at = 0, 1

@@ -1,7 +1,6 @@
--- Reads the next tasks of a lane in one step, so that a batch applied in between cannot make a lane
--- look empty that is not.
+-- Reads the next tasks of a lane atomically, so that a concurrent batch cannot make the lane appear empty.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  lane "<priority>:<queue>"   ARGV[2] sequence to start after   ARGV[3] how many at most
+-- ARGV[1]  lane "<priority>:<queue>"   ARGV[2] sequence to start after   ARGV[3] maximum count
 -- Returns  states
 --- @include "keys.lua"
 local ids = redis.call("ZRANGEBYSCORE", PENDING_IN .. ARGV[1], "(" .. ARGV[2], "+inf", "LIMIT", 0, ARGV[3])

@@ -1,9 +1,9 @@
--- Keeps how far running tasks have come. It is no part of what the log decides: one whose fence is not
--- that of the running or last attempt, as Redis knows it, is dropped: the last value may come after the end,
--- and the first one before Redis knows of the attempt.
+-- Stores the progress of running tasks, outside the Raft log. A value is kept if its fence is that of the
+-- running or last attempt, or is ahead of Redis. The last value may arrive after the attempt ends, and the
+-- first before Redis has applied the assignment.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV     id, fence, "<percent>" or "<percent> <data>", and so on
--- Returns  how many were kept
+-- Returns  the number of values stored
 --- @include "state.lua"
 --- @include "ahead.lua"
 local kept = 0

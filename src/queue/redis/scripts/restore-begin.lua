@@ -1,12 +1,12 @@
--- Begins to load a snapshot. From here to its end nothing is applied; whoever finds it half done
--- begins anew. Ends a dump, or a count of tasks, that is under way.
+-- Starts a restore from a snapshot. No entry is applied until it finishes, and a leader that finds it
+-- incomplete starts over. Aborts any dump or task count in progress.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  token   ARGV[2] term of the leader that restores   ARGV[3] index of the snapshot
--- ARGV[4]  applied index that was found, -1 for a restore half done and where a script died half done
+-- ARGV[1]  token   ARGV[2] term of the restoring leader   ARGV[3] index of the snapshot
+-- ARGV[4]  expected applied index, or -1 after an incomplete restore or a script that failed midway
 -- ARGV[5]  identity of the mesh, "-" for none   ARGV[6] 1 if the snapshot includes completed tasks
--- Returns  "OK"; error "RESTOREINTERRUPTED …" where Redis is not as it was found, or where a leader
---          of a later term restores; error "FOREIGNMESH <identity>" where this is another mesh's queue;
---          error "LATERLAYOUT <layout>" where a later release has written it
+-- Returns  "OK"; error "RESTOREINTERRUPTED …" if Redis is at another index or a leader of a later
+--          term is restoring; error "FOREIGNMESH <identity>" if the queue belongs to another mesh;
+--          error "LATERLAYOUT <layout>" if a later release has written it
 --- @include "allow-oom.lua"
 --- @include "applied.lua"
 local refused = position.open(ARGV[5])

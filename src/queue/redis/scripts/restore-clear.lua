@@ -1,9 +1,9 @@
--- Takes out what a snapshot is about to take the place of, some keys at a time, found by their names: what a
--- script that died has left is in no set, or in sets that contradict one another. What stays is each
--- completed task that no entry behind the snapshot has touched, of which the log brings none again. The sets
--- go, whatever they hold, and a second pass lists what stayed.
+-- Deletes, in pages, the keys that a snapshot replaces. It scans by name, because a script that failed midway
+-- can leave the sets incomplete or inconsistent. Completed tasks that no entry after the snapshot has changed
+-- are kept, since the log will not recreate them. All sets are deleted, and a second pass indexes the tasks
+-- that were kept.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  token   ARGV[2] step   ARGV[3] about how many keys
+-- ARGV[1]  token   ARGV[2] step   ARGV[3] approximate number of keys
 -- Returns  1 while there is more to do, 0 at the end
 --- @include "allow-oom.lua"
 --- @include "removal.lua"

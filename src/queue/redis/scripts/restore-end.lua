@@ -1,5 +1,5 @@
--- Ends the loading of a snapshot: Redis reflects the log up to it, and entries are applied again. The
--- events before it are not known: see apply.lua.
+-- Finishes a restore. Redis now reflects the log up to the snapshot, and entries can be applied again. Earlier
+-- events are unknown, see apply.lua.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  token   ARGV[2] step   ARGV[3] index of the snapshot   ARGV[4] its term
 -- ARGV[5]  identity of the mesh, "-" for none

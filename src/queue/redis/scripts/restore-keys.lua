@@ -1,6 +1,6 @@
--- Loads idempotency keys of a snapshot.
+-- Loads the idempotency keys of a snapshot.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  token   ARGV[2] step   ARGV[3…] key, until when it holds and the task in MessagePack, …
+-- ARGV[1]  token   ARGV[2] step   ARGV[3…] key, its expiry and task in MessagePack, …
 --- @include "allow-oom.lua"
 --- @include "restoring.lua"
 local interrupted = take_step()

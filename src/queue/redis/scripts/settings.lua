@@ -1,8 +1,8 @@
--- Keeps what is set in the mesh (schedules, queues, drained nodes) beside the tasks, for the case that all
--- disks are lost: see recovery. It is no part of what the log decides, and may be a little behind it.
+-- Stores the mesh's settings (schedules, queues, drained nodes) for recovery after the loss of all disks. The
+-- copy is written outside the Raft log and may lag behind it.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  index of the entry that it is of   ARGV[2] the tables, as frames of a snapshot
--- Returns  1; 0 where a later one is kept
+-- ARGV[1]  log index that the settings reflect   ARGV[2] the tables, as snapshot frames
+-- Returns  1, or 0 if a newer copy is stored
 --- @include "allow-oom.lua"
 --- @include "keys.lua"
 local kept = tonumber(redis.call("HGET", SETTINGS, "index") or "0")

@@ -1,12 +1,12 @@
--- Notes every change of a task, in the order in which the batch makes them, and appends those of one
--- log entry to the stream of events in the same atomic step. event-record.ts reads the same layout.
--- Field "e" of a record: MessagePack {previous, at_ms, last, status, attempts, worker, lane, type,
--- {id, …}, status, …}: runs of changes that differ in the task alone.
---   previous  index of the last entry before this one that changed a task: who has seen that one
---             misses nothing between
+-- Records every task change in batch order, and appends the changes of each log entry to the event stream in
+-- the same atomic step. event-record.ts reads the same layout.
+--
+-- Field "e" of a record is MessagePack {previous, at_ms, last, status, attempts, worker, lane, type, {id, …},
+-- status, …}: runs of changes that differ only in the task.
+--   previous  index of the previous entry that changed a task, so that a reader can detect a gap
 --   last      whether these are the last changes of the entry
--- Field "a", where changes of the record ended attempts: see events.lua.
--- Its id: <log index>-<place of its first change in the entry>. The same log gives the same records.
+-- Field "a" is present if the changes ended attempts (see with_end). The record's ID is <log index>-<position
+-- of its first change in the entry>. The same log produces the same records.
 --- @include "attempt-history.lua"
 
 -- Attempts that ended without completing their task are listed as {outcome, error, {change, attempt, …},

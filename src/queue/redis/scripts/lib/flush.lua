@@ -1,4 +1,4 @@
--- Writes the changed tasks of the working set and moves them between the sets of their status.
+-- Writes the changed tasks of the working set and moves them between the status sets.
 --- @include "working-set.lua"
 --- @include "options.lua"
 --- @include "counts.lua"

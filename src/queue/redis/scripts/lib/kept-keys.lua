@@ -1,5 +1,5 @@
--- Keys that stand for what was done, until their window ends: idempotency keys for the task that was submitted
--- with them, and operations for what they changed.
+-- Keys that are kept until their window expires. An idempotency key maps to the task submitted with it, and an
+-- operation's key to what the operation changed.
 --- @include "working-set.lua"
 local function task_of_key(key, at_ms)
   local held = redis.call("GET", IDEMPOTENT .. key)

@@ -1,5 +1,5 @@
--- What only some tasks have: a deadline, a unique key, tasks that they wait for. In a state it is one
--- string, "" for none; the sets and keys by which such tasks are found follow from it and the status.
+-- Optional task attributes, such as a deadline, a unique key and dependencies. The state stores them as one
+-- string, "" for none. Their indexes are derived from that string and the status.
 --- @include "state.lua"
 local OPTIONS = 16 -- in a state: MessagePack {deadline, unique key, cancels, awaited, {id, …}}
 local DEADLINE, UNIQUE_KEY = 1, 2 -- 0 and "" for none

@@ -1,5 +1,5 @@
--- Removes ended tasks with everything that is theirs. Idempotency keys stay until their window ends:
--- what was done once is not done again because its record went.
+-- Removes finished tasks and all their keys. Idempotency keys remain until their window expires, so that
+-- removing a task does not let it run again.
 --- @include "flush.lua"
 --- @include "kept-keys.lua"
 

@@ -1,6 +1,6 @@
--- A step of loading a snapshot: the steps follow one another without a gap, each done once. Redis may
--- lose the last of them, or another leader may have begun anew: then a restore counts for nothing.
--- ARGV[1]  token of the restore   ARGV[2] number of the step, from 0
+-- Checks that the steps of a restore run in order, each exactly once. A restore is invalid if Redis loses its
+-- latest steps or another leader starts a new one.
+-- ARGV[1]  token of the restore   ARGV[2] step number, from 0
 --- @include "keys.lua"
 local function take_step()
   local held = redis.call("HMGET", RESTORING, "token", "step")

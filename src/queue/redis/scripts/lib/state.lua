@@ -1,5 +1,5 @@
--- The run state of a task: one packed string holds all that changes. run-state.ts reads the same
--- layout, and counts it. struct packs and unpacks it in half the time that a MessagePack array takes.
+-- The run state of a task, packed into one string. run-state.ts reads the same layout. struct packs and unpacks
+-- it in half the time of a MessagePack array.
 --- @include "keys.lua"
 local LAYOUT = ">BI4I4ddddHc0I4c0Hc0I4c0Hc0I4c0I4c0dI4c0I4"
 local STATUS, ATTEMPTS, LOSSES = 1, 2, 3

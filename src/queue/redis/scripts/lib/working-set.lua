@@ -1,5 +1,5 @@
--- The tasks that a batch touches: read with one MGET, changed in memory, written with one MSET.
--- Transitions edit states only; which sets a task is in follows from its status, here alone.
+-- The tasks that a batch touches. They are read with one MGET, changed in memory and written with one MSET.
+-- Transitions edit only states, and set membership is derived from the status.
 --- @include "before-images.lua"
 local tasks = {} -- id -> state, or false if the task does not exist
 local stored_status = {} -- id -> status stored in Redis
