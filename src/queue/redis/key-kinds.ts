@@ -2,13 +2,13 @@
 import { RedisKeys } from "./keys.js";
 
 export interface KeyKind {
-  /** The key, with what varies in angle brackets. */
+  /** The key, with its variable parts in angle brackets. */
   readonly key: string;
   readonly type: "string" | "hash" | "list" | "set" | "zset" | "stream" | "channel";
   readonly holds: string;
 }
 
-/** Every kind of key that the queue has in Redis, in the order in which one would explain them. */
+/** Every kind of key that the queue has in Redis, in documentation order. */
 export function queueKeyKinds(mesh: string): readonly KeyKind[] {
   const keys = new RedisKeys(mesh);
   const own = (name: string): string => `${keys.prefix}${name}`;

@@ -1,13 +1,13 @@
-// Names of the Redis keys of one mesh. scripts/lib/keys.lua makes the same names for the scripts.
+// The names of a mesh's Redis keys. scripts/lib/keys.lua builds the same names for the scripts.
 import { keyPrefix } from "../../platform/redis/endpoint.js";
 
-/** Key builder of one mesh; all keys share the hash tag `{tm:<mesh>}`, hence one cluster slot. */
+/** Builds a mesh's keys. They all share the hash tag `{tm:<mesh>}`, and so one cluster slot. */
 export class RedisKeys {
-  /** What every key starts with. */
+  /** The common prefix of all keys. */
   readonly prefix: string;
-  /** String: "<index> <term> <index of the last entry that changed a task>" of what is applied. */
+  /** String: the applied log position. See applied-value.ts. */
   readonly applied: string;
-  /** Hash: the snapshot that is being loaded; while it is there, nothing is applied. */
+  /** Hash: the restore in progress. Nothing is applied while it exists. */
   readonly restoring: string;
   /** Hash: the dump that is being read. */
   readonly dump: string;
@@ -23,19 +23,19 @@ export class RedisKeys {
   readonly lanes: string;
   /** ZSET of the tasks that block their concurrency key; see backlog-index.lua. */
   readonly keyOrder: string;
-  /** ZSETs of tasks by sequence, one for each status but pending, whose tasks are in lanes. */
+  /** ZSETs of tasks by sequence, one per status. Pending tasks are in lanes instead. */
   readonly scheduled: string;
   readonly running: string;
   readonly completed: string;
   readonly dead: string;
   readonly cancelled: string;
-  /** ZSETs of ended tasks by the time of their end, in milliseconds. */
+  /** ZSETs of finished tasks by finish time, in milliseconds. */
   readonly endedCompleted: string;
   readonly endedDead: string;
   readonly endedCancelled: string;
   /** ZSET of unfinished tasks by their deadline, in milliseconds. */
   readonly deadlines: string;
-  /** ZSET of tasks that have ended and that others wait for. */
+  /** ZSET of finished tasks whose dependents have not been updated yet. */
   readonly settling: string;
   /** ZSET of completed tasks that other tasks still need, by sequence. */
   readonly held: string;
@@ -47,7 +47,7 @@ export class RedisKeys {
   readonly idempotentUntil: string;
   /** Stream of the changes of tasks, see event-record.ts. */
   readonly events: string;
-  /** Hash: what is set in the mesh, and the entry that it is of, see settings-writer.ts. */
+  /** Hash: a copy of the mesh's settings, and its log index. See background-writes.ts. */
   readonly settings: string;
 
   constructor(mesh: string) {
@@ -94,22 +94,22 @@ export class RedisKeys {
     return `${this.prefix}result:${id}`;
   }
 
-  /** String: "<fence> <percent>", how far an attempt has come. */
+  /** String: "<fence> <percent>", the progress of an attempt. */
   progress(id: string): string {
     return `${this.prefix}progress:${id}`;
   }
 
-  /** Stream: what the handlers of a task have written down, see log.lua. */
+  /** Stream: a task's log lines. See log.lua. */
   log(id: string): string {
     return `${this.prefix}log:${id}`;
   }
 
-  /** String: until when an idempotency key holds, and the task that it stands for. */
+  /** String: an idempotency key's expiry and task. */
   idempotent(key: string): string {
     return `${this.prefix}idempotent:${key}`;
   }
 
-  /** String: the task that holds a unique key, if it has not ended. */
+  /** String: the unfinished task that holds a unique key. */
   unique(key: string): string {
     return `${this.prefix}unique:${key}`;
   }
@@ -134,7 +134,7 @@ export class RedisKeys {
     return [`${this.prefix}dependents:${id}`, `${this.prefix}dependents:${id}:failure`];
   }
 
-  /** ZSET of status by how many tasks of a queue are in it; see counts.lua. */
+  /** ZSET of statuses, scored by the queue's task count in each. See counts.lua. */
   counts(queue: string): string {
     return `${this.prefix}counts:${queue}`;
   }
@@ -145,7 +145,10 @@ export class RedisKeys {
   }
 }
 
-/** Operations share the keys of idempotency, as which no client can name one: a control character is first. */
+/**
+ * Operations are stored as idempotency keys. The leading control character prevents collisions with client
+ * keys.
+ */
 export function operationKey(operationId: string): string {
   return `\u0001${operationId}`;
 }
@@ -153,12 +156,15 @@ export function operationKey(operationId: string): string {
 /** The expiry of a variable that has none. */
 export const NEVER_EXPIRES_MS = Number.MAX_SAFE_INTEGER;
 
-/** Variables share those keys too. @param taskId empty for a variable of the queue */
+/**
+ * Variables are also stored as idempotency keys.
+ * @param taskId empty for a queue variable
+ */
 export function variableKey(queue: string, taskId: string, key: string): string {
   return `\u0005${queue}\u0005${taskId}\u0005${key}`;
 }
 
-/** Which of the retention sets of a status is meant: by default, that of the mesh's limits. */
+/** Selects one of a status's retention sets. The default is the set under the mesh's limits. */
 export interface RetentionSet {
   /** The tasks with their own age limit, by the time of their expiry. */
   readonly ownAge?: boolean | undefined;
@@ -172,12 +178,12 @@ export function retentionSuffix({ ownAge, queue }: RetentionSet): string {
   return ownAge === true ? ":own" : "";
 }
 
-/** Name of the lane of a queue and a priority; the priority first, as queue names are free text. */
+/** The lane name for a queue and priority. The priority comes first because queue names are free text. */
 export function laneName(queue: string, priority: number): string {
   return `${priority}:${queue}`;
 }
 
-/** Queue and priority of a lane's name. */
+/** Splits a lane name into its queue and priority. */
 export function parseLaneName(name: string): { readonly queue: string; readonly priority: number } {
   const colon = name.indexOf(":");
   return { priority: Number(name.slice(0, colon)), queue: name.slice(colon + 1) };

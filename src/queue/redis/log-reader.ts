@@ -1,4 +1,4 @@
-// Reads the logs of tasks, as log.lua keeps them.
+// Reads the task logs that log.lua writes.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import { openedLine } from "../../security/encryption/opened.js";
@@ -8,15 +8,15 @@ import type { RedisKeys } from "./keys.js";
 import type { TaskReading } from "./task-store.js";
 
 export interface LogQuery {
-  /** Undefined: of every attempt. */
+  /** Undefined for all attempts. */
   readonly attempt: number | undefined;
   readonly limit: number;
-  /** Where an earlier page ended; empty: from the oldest line on. */
+  /** The cursor from the previous page, or empty to start at the oldest line. */
   readonly cursor: string;
 }
 
 export interface LogPage {
-  /** The oldest first. */
+  /** Oldest first. */
   readonly lines: TaskLogLine[];
   /** Empty on the last page. */
   readonly nextCursor: string;
@@ -34,7 +34,8 @@ export class LogReader {
   }
 
   /**
-   * A page of a task's log; an empty one where there is none. A log is small: it is read whole.
+   * Returns one page of a task's log, which is empty if there is no log. Logs are small, so this reads
+   * everything after the cursor.
    *
    * @throws InvalidCursor
    * @throws RedisUnavailable

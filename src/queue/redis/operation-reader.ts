@@ -1,4 +1,4 @@
-// Reads what the calls of clients did, as client-commands.lua keeps it until their expiry.
+// Reads the outcomes of client operations, which client-commands.lua stores until they expire.
 import type { Redis } from "ioredis";
 import type { Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { callRedis } from "./errors.js";
@@ -16,15 +16,15 @@ import { decodeRunState } from "./records/run-state.js";
 import { storedStatus } from "./records/stored-enums.js";
 import { type TaskReading, TaskStore } from "./task-store.js";
 
-/** What a call did to the tasks that it names. */
+/** An operation's effect on the tasks that it names. */
 export interface OperationResponse {
-  /** Those that it changed. */
+  /** The IDs of the changed tasks. */
   readonly changed: readonly string[];
-  /** Status that the first one had before; UNSPECIFIED where there was no such task. */
+  /** The first task's previous status, or UNSPECIFIED if it did not exist. */
   readonly before: TaskStatus;
-  /** The task right behind it, where it was the only one and was changed. */
+  /** The task just after the operation, if it was the only task and was changed. */
   readonly task: Task | undefined;
-  /** The task that held its unique key, where that is why it was not changed. */
+  /** The holder of the task's unique key, if that prevented the change. */
   readonly holder: string | undefined;
 }
 
@@ -40,7 +40,7 @@ export class OperationReader {
   }
 
   /**
-   * What the operation did; undefined where it took no effect by what Redis has applied, or has expired.
+   * Returns an operation's outcome. Undefined if Redis has not applied it or it has expired.
    * @throws RedisUnavailable
    */
   async responseOf(operationId: string): Promise<OperationResponse | undefined> {
@@ -59,7 +59,7 @@ export class OperationReader {
 
   async #taskOf(bytes: Buffer): Promise<Task | undefined> {
     if (bytes.length === 0) return undefined;
-    // A call changes a task that does not run: what its handler reports belongs to other states of it.
+    // The task was not running after the operation, so a handler's progress does not belong in this view.
     const [task] = await this.#store.tasks(new Map([["", decodeRunState(bytes)]]));
     return task;
   }

@@ -1,10 +1,10 @@
-// Several commands in one round trip, failing as one.
+// Sends several commands in one round trip, and throws if any of them fails.
 import type { ChainableCommander, Redis } from "ioredis";
 import { toRedisError } from "./errors.js";
 
 /**
- * The replies to the commands that `fill` adds, in their order; none for none.
- * @throws RedisUnavailable or RedisRefused when one of them failed
+ * Returns the replies to the commands that `fill` adds, in order.
+ * @throws RedisUnavailable or RedisRefused if a command failed
  */
 export async function runPipeline(
   redis: Redis,

@@ -1,4 +1,4 @@
-// What Redis tells of named queues: which there are, and how many tasks of each are in which state.
+// Reads queue names and per-queue task counts from Redis.
 import type { Redis } from "ioredis";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
@@ -6,7 +6,7 @@ import { laneName, type RedisKeys } from "./keys.js";
 import { runPipeline } from "./pipeline.js";
 import { callRedis } from "./errors.js";
 
-/** Tasks of a queue by state; who runs is for the table of assignments to say. */
+/** A queue's task counts by status. Running tasks are counted in the assignment table. */
 export interface StoredQueueCounts {
   readonly scheduled: number;
   readonly pending: number;
@@ -16,7 +16,7 @@ export interface StoredQueueCounts {
   readonly cancelled: number;
 }
 
-/** Every method throws RedisUnavailable when Redis does not serve. */
+/** Every method throws RedisUnavailable if Redis is unavailable. */
 export class QueueReader {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
@@ -25,7 +25,7 @@ export class QueueReader {
     this.#keys = keys;
   }
 
-  /** Names of queues that ever had a task, in their order, behind `after`. */
+  /** The sorted names of queues that have ever had a task, starting after `after`. */
   async names(after: string, limit: number): Promise<readonly string[]> {
     const from = after === "" ? "-" : `(${after}`;
     return callRedis(() =>
@@ -34,8 +34,8 @@ export class QueueReader {
   }
 
   /**
-   * How many pending tasks of the queue have a higher priority, or the same and an older place.
-   * Undefined where the task is not pending.
+   * Counts the queue's pending tasks that have a higher priority, or the same priority and are older. Undefined
+   * if the task is not pending.
    */
   async tasksAhead(id: string, queue: string, priority: number): Promise<number | undefined> {
     const [rank, ...above] = (await runPipeline(this.#redis, (pipeline) => {
@@ -47,7 +47,7 @@ export class QueueReader {
     return rank === null ? undefined : above.reduce((sum, size) => sum + size, rank);
   }
 
-  /** In the order of the names. */
+  /** Returns the counts in the order of `names`. */
   async counts(names: readonly string[]): Promise<readonly StoredQueueCounts[]> {
     const perQueue = MAX_PRIORITY + 2;
     const replies = await runPipeline(this.#redis, (pipeline) => {
@@ -75,7 +75,7 @@ export class QueueReader {
   }
 }
 
-/** Of a reply that holds each status with its score behind it. */
+/** Reads one count from a reply of alternating statuses and scores. */
 function count(counted: readonly string[], status: TaskStatus): number {
   for (let at = 0; at < counted.length; at += 2) {
     if (counted[at] === String(status)) return Number(counted[at + 1]);

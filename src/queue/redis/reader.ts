@@ -1,4 +1,4 @@
-// Everything that is read of the queue's state in Redis; any node may.
+// Reads the queue's state from Redis. Any node can use it.
 import type { Redis } from "ioredis";
 import type { TaskCounts } from "../../gen/mesh/v1/cluster_service.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -56,7 +56,7 @@ import { readSteps, type StoredSteps } from "./step-reader.js";
 /** How many of the newest tasks with a key are searched for one in the right scope, in each round. */
 const KEY_SEARCH_DEPTHS = [16, 128, 1_000];
 
-/** Most tasks of one `pendingHead`. */
+/** Maximum tasks per `pendingHead` call. */
 export const MAX_HEAD_TASKS = 4_096;
 
 const pendingHeadScript = new RedisScript("pending-head.lua");
@@ -64,7 +64,7 @@ const linesScript = new RedisScript("backlog-lines.lua");
 const readLineScript = new RedisScript("backlog-read.lua");
 const keyHeadsScript = new RedisScript("backlog-heads.lua");
 
-/** A queue and priority with how many tasks are pending in it. */
+/** The number of pending tasks for a queue and priority. */
 export interface PendingLane {
   readonly queue: string;
   readonly priority: number;
@@ -74,20 +74,20 @@ export interface PendingLane {
 export interface PendingHeadQuery {
   readonly queue: string;
   readonly priority: number;
-  /** Only tasks younger than this; undefined from the oldest on. */
+  /** Returns only tasks after this sequence. If undefined, starts at the oldest. */
   readonly afterSequence?: number | undefined;
   readonly limit: number;
 }
 
-/** What Redis knows of deadlines. */
+/** The deadlines stored in Redis. */
 export interface StoredDeadlines {
-  /** Tasks that have not ended and whose deadline has passed, the earliest first. */
+  /** Unfinished tasks that are past their deadline, earliest first. */
   readonly overdue: readonly string[];
-  /** The next one that is to pass, milliseconds since the epoch. */
+  /** The next deadline, in milliseconds since the epoch. */
   readonly nextMs: number | undefined;
 }
 
-/** How many tasks ended with a status, and when the first of them did. */
+/** The number of tasks that finished with a status, and the oldest finish time. */
 export interface EndedTasks extends RetentionSet {
   readonly status: TaskStatus;
   readonly count: number;
@@ -95,7 +95,7 @@ export interface EndedTasks extends RetentionSet {
   readonly oldestMs: number | undefined;
 }
 
-/** Every method throws RedisUnavailable when Redis does not serve. */
+/** Every method throws RedisUnavailable if Redis is unavailable. */
 export class TaskReader {
   readonly family: FamilyReader;
   readonly bulk: BulkSelector;
@@ -116,12 +116,12 @@ export class TaskReader {
   }
 
   /**
-   * What `read` reads, of a server that reflects the log up to `index`. After a failover this connection
-   * may be with the old primary yet, when another one has written to the new one.
-   * @throws RedisBehind where it is behind
+   * Runs `read` and verifies that the server has applied the log up to `index`. After a failover, this
+   * connection may still use the old primary while another has written to the new one.
+   * @throws RedisBehind
    */
   async reflecting<T>(index: number, read: () => Promise<T>): Promise<T> {
-    // Asked in one go: one connection, so that one server answers both.
+    // Send both together on one connection, so that the same server handles them.
     const [, found] = await Promise.all([this.#assertReflects(index), read()]);
     return found;
   }
@@ -130,7 +130,7 @@ export class TaskReader {
     return (await this.getTasks([id]))[0];
   }
 
-  /** In the order asked for; unknown ids are left out. */
+  /** Returns tasks in the order of `ids`, omitting unknown ones. */
   async getTasks(ids: readonly string[]): Promise<readonly Task[]> {
     return this.#store.tasksOf(ids);
   }
@@ -165,7 +165,7 @@ export class TaskReader {
     return groupDeadLetters(this.#search, this.#seals, query);
   }
 
-  /** States in the order asked for; unknown ids are left out. */
+  /** Returns states in the order of `ids`, omitting unknown ones. */
   async getStates(ids: readonly string[]): Promise<ReadonlyMap<string, RunState>> {
     return this.#store.states(ids);
   }
@@ -217,7 +217,7 @@ export class TaskReader {
       .filter(({ pending }) => pending > 0);
   }
 
-  /** How many tasks are in each state, and pending in each queue ever used. None is paused here. */
+  /** Counts tasks by status, and pending tasks for every known queue. `paused` is always false here. */
   async counts(): Promise<TaskCounts> {
     const keys = this.#keys;
     const [lanes, replies] = await Promise.all([
@@ -284,7 +284,7 @@ export class TaskReader {
     return (await callRedis(() => this.#redis.exists(settling, releasing, staleBranches))) > 0;
   }
 
-  /** The tasks that have not ended, by the unique key that they hold. */
+  /** The unfinished task that holds each unique key. */
   async holders(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>> {
     const holders = new Map<string, string>();
     if (uniqueKeys.length === 0) return holders;
@@ -372,7 +372,7 @@ export class TaskReader {
     return findByteCutoff(this.#redis, this.#keys, status, maxBytes, set);
   }
 
-  /** Which of `ids` are tasks. */
+  /** Returns the IDs that exist. */
   async existing(ids: readonly string[]): Promise<ReadonlySet<string>> {
     const replies = await runPipeline(this.#redis, (pipeline) => {
       for (const id of ids) pipeline.exists(this.#keys.task(id));
@@ -380,10 +380,7 @@ export class TaskReader {
     return new Set(ids.filter((_, i) => replies[i] === 1));
   }
 
-  /**
-   * The tasks that idempotency keys stand for at `atMs`, the time that a submission would carry;
-   * keys that stand for none are left out.
-   */
+  /** Returns the task for each idempotency key that is still valid at `atMs`, the time of the submission. */
   async idempotent(keys: readonly string[], atMs: number): Promise<ReadonlyMap<string, string>> {
     const found = new Map<string, string>();
     if (keys.length === 0) return found;

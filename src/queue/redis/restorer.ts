@@ -1,5 +1,5 @@
-// Loads a snapshot into Redis: it then has the tasks and the idempotency keys as after that entry, and
-// the log is applied from there on. The scripts restore-*.lua do it, some tasks at a time.
+// Loads a snapshot's tasks and idempotency keys into Redis, in batches, using the restore-*.lua scripts. The
+// log is then applied from the snapshot's index.
 import { randomUUID } from "node:crypto";
 import type { Redis } from "ioredis";
 import { ownerArgument, type QueueOwner } from "./apply/applied-value.js";
@@ -8,7 +8,7 @@ import { callRedis, RestoreInterrupted } from "./errors.js";
 import type { RedisKeys } from "./keys.js";
 import { RedisScript } from "./script.js";
 
-/** Of one call: Redis serves nobody else meanwhile, about 10 ms. */
+/** A call blocks Redis, for about 10 ms at this size. */
 const MAX_ITEMS_PER_CALL = 1_024;
 
 const beginScript = new RedisScript("restore-begin.lua");
@@ -25,7 +25,7 @@ const RESTORE_INTERRUPTED = {
 };
 
 export interface RestoreSource {
-  /** The entry that the content is of, and its term. */
+  /** The index and term of the last entry that the content covers. */
   readonly index: number;
   readonly term: number;
   /** Otherwise the completed tasks in Redis are kept. */
@@ -34,11 +34,11 @@ export interface RestoreSource {
 }
 
 export interface RestoreOptions {
-  /** What Redis had applied when it was found to be behind; see `RedisApplier.appliedIndex`. */
+  /** The applied index that was found in Redis. See `RedisApplier.appliedIndex`. */
   readonly found: number;
-  /** Term of the leader: one of an earlier term does not disturb its restore. */
+  /** The leader's term. A leader of an earlier term cannot disturb this restore. */
   readonly leaderTerm: number;
-  /** Not wanted any more: it is left half done, which whoever leads next will see. */
+  /** Aborts the restore. The next leader detects that it is unfinished. */
   readonly signal: AbortSignal;
 }
 
@@ -59,11 +59,11 @@ export class RedisRestorer {
   }
 
   /**
-   * Resolves when Redis reflects the log up to the snapshot. Whatever ends it before leaves a mark,
-   * so that it is begun again.
-   * @throws RestoreInterrupted, RedisUnavailable, RedisRefused, and what the content throws
-   * @throws ForeignQueue where another mesh's log was applied under these keys
-   * @throws LaterLayout where a later release has written what is there
+   * Resolves when Redis reflects the log up to the snapshot. An interrupted restore leaves a marker, so that it
+   * is restarted.
+   * @throws RestoreInterrupted, RedisUnavailable, RedisRefused, and any error from the content
+   * @throws ForeignQueue if the keys hold another mesh's data
+   * @throws LaterLayout if a later release wrote the data
    */
   async restore(source: RestoreSource, options: RestoreOptions): Promise<void> {
     const { found, leaderTerm, signal } = options;

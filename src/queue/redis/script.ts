@@ -20,8 +20,8 @@ export class RedisScript {
   }
 
   /**
-   * Runs the script; strings in the reply come as bytes. A server that does not know it, because it
-   * was restarted or flushed, gets its source.
+   * Runs the script, returning strings as bytes. Sends the source if the server has not cached it, for example
+   * after a restart or flush.
    */
   async run(
     redis: Redis,
@@ -47,21 +47,27 @@ function readScript(file: string, included: Set<string>): string {
   });
 }
 
-// Writes the constants of a Lua script in place of their names. Redis runs a script from its first line for
-// each call, and Lua 5.1 knows no constants: each would be a local variable that every function which names it
-// looks for in a list of all of them, whenever the function is made. That took longer than small batches.
+// Constants are inlined for speed. Lua 5.1 has no constants, and Redis runs a script from the top on every
+// call. Each constant would be an upvalue, which every function that uses it must look up in a list when it is
+// created. That cost more than applying a small batch.
 
 const NAME = "[A-Z][A-Z_0-9]*";
 const LITERAL = String.raw`(?:-?\d+|"(?:[^"\\]|\\.)*")`;
-/** `local NAME, OTHER = 1, "text"`, alone on its line but for a comment. */
+/** Matches `local NAME, OTHER = 1, "text"` on a line of its own, with an optional comment. */
 const DECLARATION = new RegExp(
   `^ *local (${NAME}(?:, ${NAME})*) = (${LITERAL}(?:, ${LITERAL})*)(?= *(?:--.*)?$)`,
   "gm",
 );
-/** Comments and strings are passed over; a name behind a dot, or before "=", is that of a field. */
+/**
+ * Matches uses of a constant. Comments and strings are skipped, and a name after a dot or before "=" is a
+ * field.
+ */
 const USE = new RegExp(String.raw`--.*|"(?:[^"\\]|\\.)*"|(?<![.\w])${NAME}\b(?! *=(?!=))`, "g");
 
-/** @throws where two constants have one name: the script would mix them up */
+/**
+ * Replaces a script's constants with their values.
+ * @throws if two constants have the same name
+ */
 export function inlineConstants(source: string): string {
   const values = new Map<string, string>();
   const rest = source.replace(DECLARATION, (_all, names: string, literals: string) => {

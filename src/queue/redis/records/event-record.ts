@@ -1,25 +1,25 @@
-// The stream of events as the apply script writes it: one record for up to 128 changes of one log
-// entry. scripts/lib/events.lua has the same layout; only that script writes it.
+// Decodes the event stream. Each record holds up to 128 changes from one log entry. scripts/lib/events.lua
+// writes it and defines the same layout.
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { EndedAttempt, WatchTasksResponse } from "../../../gen/mesh/v1/task_service.js";
 import { parseLaneName } from "../keys.js";
 import { asArray, asNumber, asText, readPacked } from "./message-pack.js";
 import { storedOutcome, storedStatus } from "./stored-enums.js";
 
-/** Changes of one record; the next record of the same entry goes on from there. */
+/** An entry with more changes continues in the next record. */
 export const MAX_CHANGES_PER_RECORD = 128;
 
 const NONE: WatchTasksResponse[] = [];
 const NO_ENDS: ReadonlyMap<number, EndedAttempt> = new Map();
 
-/** A place in the log of changes: before the change at `position` of the entry at `index`. */
+/** A position in the event stream, just before change `position` of the entry at `index`. */
 export interface EventPosition {
   readonly index: number;
   /** 0 for the first change of the entry. */
   readonly position: number;
 }
 
-/** One change of a task: what it is after it, as it is told. Never changed: all that watch share it. */
+/** A task's state after one change, as sent to clients. All watchers share it, so it must not be mutated. */
 export type TaskChange = WatchTasksResponse;
 
 export interface EventRecord {
@@ -29,14 +29,14 @@ export interface EventRecord {
   /** Index of the last entry before this one that changed a task. */
   readonly previousIndex: number;
   readonly changes: readonly TaskChange[];
-  /** Where to go on after it. */
+  /** The position after this record. */
   readonly next: EventPosition;
 }
 
 /**
- * Reads a record of the stream.
- * @param attempts what it says of attempts that ended; undefined where none did
- * @throws when no script of ours wrote it.
+ * Decodes a stream record.
+ * @param attempts the record's ended attempts, if any
+ * @throws if the record is malformed
  */
 export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer): EventRecord {
   const { index, position } = parseRecordId(id);
@@ -69,7 +69,7 @@ export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer):
   return { index, position, previousIndex: asNumber(previous), changes, next };
 }
 
-/** By the place of the change in its record. */
+/** Decodes ended attempts, keyed by the change's position in its record. */
 function endedAttempts(bytes: Buffer | undefined): ReadonlyMap<number, EndedAttempt> {
   if (bytes === undefined) return NO_ENDS;
   const ends = new Map<number, EndedAttempt>();
@@ -85,26 +85,26 @@ function endedAttempts(bytes: Buffer | undefined): ReadonlyMap<number, EndedAtte
   return ends;
 }
 
-/** Whether one place in the log of changes comes before the other. */
+/** Whether `one` comes before `other` in the event stream. */
 export function isBefore(one: EventPosition, other: EventPosition): boolean {
   return one.index < other.index || (one.index === other.index && one.position < other.position);
 }
 
-/** Whether whoever has seen everything before `seen` misses nothing by reading on with `record`. */
+/** Whether a reader at `seen` can continue with `record` without missing events. */
 export function followsOn(record: EventRecord, seen: EventPosition): boolean {
   return record.position === 0
     ? seen.index > record.previousIndex
     : !isBefore(seen, { index: record.index, position: record.position });
 }
 
-/** The earliest place from which the stream is whole if this is its first record. */
+/** The earliest index from which the stream is complete, if this is its first record. */
 export function oldestIndex(record: EventRecord): number {
   return record.position === 0 ? record.previousIndex + 1 : record.index + 1;
 }
 
-/** Where to read from so that nothing from `from` on is left out, as an id of the stream. */
+/** The stream ID to read from so that no event from the given position onward is missed. */
 export function recordIdAt({ index, position }: EventPosition): string {
-  // The record of the change before is read too: that it is there shows that nothing is missing.
+  // Include the record of the previous change, whose presence proves that nothing is missing.
   const seen = Math.max(0, position - 1);
   return `${index}-${seen - (seen % MAX_CHANGES_PER_RECORD)}`;
 }

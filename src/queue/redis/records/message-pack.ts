@@ -1,12 +1,12 @@
 // Reads and writes the MessagePack that the Lua scripts use.
 import { WireWriter } from "../../../wire/writer.js";
 
-// Reads the part of MessagePack that the scripts write. Lua knows one kind of string for text and
-// bytes, so a string comes out as bytes here and its reader decides; general decoders decide for it.
+// Only the subset that the scripts write is supported. Lua has one string type for text and bytes, so strings
+// are decoded as bytes and the caller interprets them. General decoders would assume text.
 
 export type Packed = number | boolean | null | Buffer | readonly Packed[];
 
-/** Thrown for input that no script of ours wrote. */
+/** Thrown for input that is not in the scripts' format. */
 export class MalformedPacked extends Error {
   override readonly name = "MalformedPacked";
 }
@@ -16,7 +16,10 @@ export function readPacked(bytes: Buffer): Packed {
   return inBounds(() => new PackedReader(bytes).value());
 }
 
-/** Decodes the values that stand one after the other in `bytes`. @throws MalformedPacked */
+/**
+ * Decodes consecutive values in `bytes`.
+ * @throws MalformedPacked
+ */
 export function readPackedSequence(bytes: Buffer): readonly Packed[] {
   return inBounds(() => {
     const reader = new PackedReader(bytes);
@@ -26,7 +29,7 @@ export function readPackedSequence(bytes: Buffer): readonly Packed[] {
   });
 }
 
-/** A number that is cut short, and arrays in arrays without end, are noticed by who reads them. */
+/** Converts the RangeError from a truncated number or excessive nesting into MalformedPacked. */
 function inBounds<T>(read: () => T): T {
   try {
     return read();
@@ -104,7 +107,7 @@ class PackedReader {
     }
   }
 
-  /** 64-bit integers: what Lua holds as an integer fits a double exactly. */
+  /** Reads a 64-bit integer. Lua's integers always fit a double exactly. */
   #wide(high: number): number {
     return high * 0x1_0000_0000 + this.#bytes.readUInt32BE(this.#skip(4));
   }
@@ -152,17 +155,17 @@ export function asText(value: Packed | undefined): string {
   return asBytes(value).toString("utf8");
 }
 
-// Writes the part of MessagePack that the scripts read. Redis's Lua reads text and bytes as one kind
-// of string and knows no binary type, which general encoders use for bytes.
+// The writer emits only the subset that the scripts read. Redis's Lua does not support the binary type that
+// general encoders use for bytes.
 
 const INITIAL_BYTES = 16 * 1024;
-/** Longest head of a value: its tag and 8 bytes. */
+/** The longest value header: a tag and 8 bytes. */
 const MAX_HEAD_BYTES = 9;
 const MAX_UINT32 = 0xffff_ffff;
-/** Strings below this length have a head of one byte. */
+/** Strings shorter than this have a one-byte header. */
 const SHORT_STRING = 32;
 
-/** A generated type of protobuf messages. */
+/** A generated protobuf message type. */
 interface MessageType<T> {
   encode(message: T, writer?: WireWriter): WireWriter;
 }
@@ -177,7 +180,7 @@ export class PackedWriter {
     this.#bytes = Buffer.allocUnsafe(initialBytes);
   }
 
-  /** What was written; the writer is not to be used afterwards. */
+  /** Returns the written bytes. Do not use the writer afterwards. */
   finish(): Buffer {
     return this.#bytes.subarray(0, this.#at);
   }
@@ -221,7 +224,7 @@ export class PackedWriter {
     return this;
   }
 
-  /** A message in protobuf, as a string. */
+  /** Writes a protobuf message as a string. */
   message<T>(type: MessageType<T>, message: T): this {
     const { length } = type.encode(message, this.#messages);
     this.#stringHead(length);
@@ -230,7 +233,7 @@ export class PackedWriter {
     return this;
   }
 
-  /** Most texts are ids and names: to copy them here takes less than a call of the buffer's own encoder. */
+  /** A fast path for IDs and names. Copying them here is cheaper than calling the buffer's encoder. */
   #shortAscii(value: string): boolean {
     this.#reserve(SHORT_STRING);
     const bytes = this.#bytes;

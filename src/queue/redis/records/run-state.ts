@@ -1,6 +1,6 @@
-// The run state of a task as the scripts store it: one packed string. scripts/lib/state.lua has the same
-// layout; only scripts write it. Snapshots hold it as it is stored: a change of the layout counts up
-// STATE_LAYOUT of state/snapshot-format.ts.
+// Decodes a task's run state, which the scripts store as one packed string. scripts/lib/state.lua defines the
+// same layout. Snapshots contain it verbatim, so a layout change must increment STATE_LAYOUT in
+// state/snapshot-format.ts.
 import {
   type AttemptRecord,
   type ChildCounts,
@@ -23,13 +23,16 @@ import {
 } from "./message-pack.js";
 import { storedOutcome, storedStatus } from "./stored-enums.js";
 
-/** Where the time of the end stands. */
+/** Offset of the finish time. */
 export const FINISHED_AT = 25;
-/** Where the strings begin, behind the numbers. */
+/** Offset of the strings, which follow the numeric fields. */
 export const STRINGS_AT = 41;
-/** Stands for a result in a key of its own, and for the stack of an error in the history; no text is this. */
+/**
+ * Marks a result stored in a separate key, or an error stack stored in the history. No real text has this
+ * value.
+ */
 export const ELSEWHERE = "\u0001";
-/** Stands for the stack of an attempt that is also that of the next one that has a stack. */
+/** Marks an attempt's stack as equal to that of the next attempt that has one. */
 const SAME_AS_NEXT = "\u0001";
 
 /** The relatives that a suspended task waits for, as in state.lua. */
@@ -41,9 +44,9 @@ export interface RunState {
   readonly priority: number;
   readonly sequence: number;
   readonly attempts: number;
-  /** How often a node was lost under it in a way that it may have caused. */
+  /** Worker losses that this task may have caused. */
   readonly losses: number;
-  /** How often its node lived on and had let its lease run out. */
+  /** How often its worker stayed alive but let the lease expire. */
   readonly lapses: number;
   readonly runAtMs: number;
   /** 0 for never. */
@@ -52,23 +55,26 @@ export interface RunState {
   readonly finishedAtMs: number;
   readonly workerId: string;
   readonly fence: number;
-  /** TaskDefinition in protobuf; without its data when that is in a key of its own. */
+  /** The protobuf-encoded TaskDefinition, without its data if that is stored in a separate key. */
   readonly definition: Buffer;
-  /** JSON text; undefined for none, "elsewhere" when it is in a key of its own. */
+  /** JSON text, or "elsewhere" if it is stored in a separate key. */
   readonly result:
     { readonly kind: "none" | "elsewhere" } | { readonly kind: "inline"; text: string };
-  /** Why it is not completed, with the stack of the last attempt that failed. */
+  /** Why the task has not completed, with the stack of the last failed attempt. */
   readonly error: TaskError | undefined;
-  /** Ended attempts but a completed one, oldest first. */
+  /** Ended attempts, oldest first, excluding a completed one. */
   readonly history: readonly AttemptRecord[];
-  /** Entry that last changed the task, or what is known of it. */
+  /** Index of the last entry that changed this state. */
   readonly changedIndex: number;
   readonly options: TaskOptions;
   /** Without its wake event, which is internal. */
   readonly suspension?: TaskSuspension | undefined;
 }
 
-/** Reads a stored state. @throws when no script of ours wrote it. */
+/**
+ * Decodes a stored state.
+ * @throws if it is malformed
+ */
 export function decodeRunState(bytes: Buffer): RunState {
   const fields = new FieldReader(bytes, STRINGS_AT);
   const sequence = Number(fields.text16());
@@ -105,7 +111,7 @@ export function decodeRunState(bytes: Buffer): RunState {
   };
 }
 
-/** Reads strings that stand one after the other, each behind its length. */
+/** Reads consecutive length-prefixed strings. */
 class FieldReader {
   readonly #bytes: Buffer;
   #at: number;
@@ -152,7 +158,7 @@ class FieldReader {
   }
 }
 
-/** The definition in a state; its data is empty when that is in a key of its own. */
+/** Decodes a state's definition. Its data is empty if that is stored in a separate key. */
 export function definitionOf(state: RunState): TaskDefinition {
   return TaskDefinition.decode(state.definition);
 }
@@ -210,11 +216,11 @@ function attemptOf(packed: Packed): AttemptRecord {
   };
 }
 
-// What only some tasks have, as it is stored in a run state: a deadline, a unique key, tasks that it
-// waits for. scripts/lib/options.lua has the same layout.
+// The optional parts of a run state, such as a deadline, a unique key and dependencies. scripts/lib/options.lua
+// defines the same layout.
 
 export interface TaskOptions {
-  /** Milliseconds since the epoch; 0 for none, also where a retry lifted it. */
+  /** Milliseconds since the epoch. 0 if there is no deadline or a retry removed it. */
   readonly deadlineAtMs: number;
   /** Unfinished dependencies. Above MAX_EXACT_WAITS, it may also contain finished ones. */
   readonly waitsFor: readonly string[];
@@ -347,7 +353,7 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
   for (const queue of adoptsWithin.queues) writer.text(queue);
 }
 
-/** @throws MalformedPacked when no script of ours wrote it. */
+/** @throws MalformedPacked */
 export function decodeOptions(bytes: Buffer): TaskOptions {
   if (bytes.length === 0) return NONE;
   const fields = asArray(readPacked(bytes));

@@ -1,6 +1,5 @@
-// The few fields of a stored run state that a search looks at, read where they stand: most tasks that are
-// looked through are not what is looked for, and decoding one takes ten times as long. The layout is that
-// of run-state.ts.
+// Reads individual fields of a stored run state in place, for searches. Most scanned tasks do not match, and a
+// full decode takes ten times as long. run-state.ts describes the layout.
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { TaskDefinition, type TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { parseLaneName } from "../keys.js";
@@ -73,7 +72,7 @@ export class StateHead {
     return Number(this.#definitionFrom(CREATED_AT_FIELD)?.int64() ?? 0);
   }
 
-  /** False where the data is in a key of its own: it is never empty, being JSON text. */
+  /** False if the data is stored in a separate key. Inline data is JSON, so it is never empty. */
   get hasData(): boolean {
     return this.#definitionFrom(DATA_FIELD) !== undefined;
   }
@@ -102,7 +101,7 @@ export class StateHead {
     return this.#bytes.subarray(this.#definitionAt + 4, this.#errorAt);
   }
 
-  /** A reader that stands before the value of a field; undefined where the definition has none. */
+  /** A reader positioned at a field's value. Undefined if the definition lacks the field. */
   #definitionFrom(field: number): BinaryReader | undefined {
     const reader = new BinaryReader(this.#definitionBytes());
     while (reader.pos < reader.len) {

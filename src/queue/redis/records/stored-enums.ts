@@ -1,4 +1,4 @@
-// Numbers stored in Redis as members of the generated enums; unknown ones are UNRECOGNIZED.
+// Converts numbers stored in Redis to the generated enums. Unknown values become UNRECOGNIZED.
 import { AttemptOutcome, TaskStatus } from "../../../gen/mesh/v1/task.js";
 
 const STATUSES: readonly TaskStatus[] = [

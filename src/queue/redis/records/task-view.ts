@@ -1,4 +1,4 @@
-// Puts stored pieces together into what callers know: Task and StoredPendingTask.
+// Assembles Task and StoredPendingTask values from their stored parts.
 import {
   AttemptOutcome,
   TaskStatus,
@@ -9,10 +9,10 @@ import type { StoredPendingTask } from "../../task/pending-task.js";
 import { assembleTask } from "../../task/task-from-log.js";
 import { definitionOf, type RunState } from "./run-state.js";
 
-/** Attempts that a task shows, the last ones. */
+/** A task shows only this many of its most recent attempts. */
 const MAX_HISTORY = 20;
 
-/** A task as a client sees it; `definition` with its data, `result` as stored wherever it is. */
+/** A task as a client sees it. The caller loads `definition` with its data, and `result`. */
 export function taskView(
   state: RunState,
   definition: TaskDefinition,
@@ -62,7 +62,7 @@ export function pendingTask(state: RunState): StoredPendingTask {
   };
 }
 
-/** A completed attempt is not stored in the history: the state says all of it already. */
+/** A completed attempt is not stored in the history, so it is rebuilt from the state. */
 function historyOf(state: RunState): Task["history"] {
   const history = [...state.history];
   if (state.status === TaskStatus.COMPLETED) {

@@ -22,8 +22,8 @@ open_dump()
 
 local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 
--- By kind of command; command-encoder.ts writes the same numbers. The stride is the number of values of
--- one item; the first of them is the task's id. A command without one names no tasks.
+-- Indexed by command kind, as numbered in command-encoder.ts. The stride is the number of values per item, of
+-- which the first is the task ID. A command without a stride names no tasks.
 local transitions, strides = {}, {}
 --- @enclose "run-commands.lua"
 -- Redis makes all functions anew for each call, and most calls have no other commands than these.

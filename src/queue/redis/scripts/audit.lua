@@ -8,8 +8,7 @@
 --- @include "backlog-index.lua"
 --- @include "steps.lua"
 
--- What is found, and what the sets and keys of deadlines, unique keys and dependencies must say of a
--- task that has some.
+-- The audit's findings, and the checks for deadlines, unique keys and dependencies.
 local applied_index, is_backlog_indexed = 0, false
 local found, running = {}, {}
 
@@ -41,7 +40,7 @@ local function look_at_options(id, state, options)
   end
 end
 
--- What the sets of a mesh must say of a task, given its state; what differs is noted in `found`.
+-- Checks that the sets agree with a task's state, and records mismatches in `found`.
 local STATUS_NAME = { "scheduled", "pending", "running", "completed", "failed", "dead", "cancelled" }
 
 local function set_of(state)
@@ -95,7 +94,7 @@ local function look_at_task(id, state)
   end
 end
 
--- The sets that a task may be in, by what it must be for that.
+-- Whether a task in this state belongs in the named set.
 local function belongs(name, state)
   local key = PREFIX .. name
   if key == ALL then return true end
@@ -118,7 +117,7 @@ for i = 2, #ARGV do
   if set == "" then
     if state then look_at_task(id, state) end
   elseif not state then
-    -- Unless it was taken out since its name was read.
+    -- The member may have been removed since its name was read.
     if redis.call("ZSCORE", PREFIX .. set, id) then tell(id, "is listed in " .. set .. ", and is no task") end
   elseif not belongs(set, state) and redis.call("ZSCORE", PREFIX .. set, id) then
     tell(id, "is " .. STATUS_NAME[state[STATUS]] .. ", and listed in " .. set)

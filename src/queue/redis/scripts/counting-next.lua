@@ -14,7 +14,8 @@ if owner ~= ARGV[1] or step ~= ARGV[2] then
   return redis.error_reply("COUNTINGLOST " .. (owner and "another step or owner" or "no count"))
 end
 
--- To the end: a task that is submitted later counts as one that is behind.
+-- Counts the next page of tasks. After the last page, `after` is +inf, so later tasks are treated as already
+-- counted.
 local function count_tasks()
   local found, keys, counted = redis.call("ZRANGEBYSCORE", ALL, "(" .. after, "+inf", "WITHSCORES", "LIMIT", 0, ARGV[3]), {}, {}
   for i = 1, #found, 2 do keys[#keys + 1] = STATE .. found[i] end

@@ -29,9 +29,8 @@ local function put(value)
   size = size + #value
 end
 
--- Reads the idempotency keys of a dump: those that have not changed since its index, then the images
--- of the others. The locals are those of dump-next.lua.
--- Keys as they are now, unless they have changed since: then they are among the kept ones.
+-- Reads the idempotency keys that are unchanged since the dump's index. The others are read later, from their
+-- before-images.
 local function read_keys()
   local found = redis.call("ZSCAN", IDEMPOTENT_UNTIL, d.cursor, "COUNT", scan_count)
   for i = 1, #found[2], 2 do
@@ -57,8 +56,8 @@ local function read_kept_keys()
   return true
 end
 
--- A state with its result, behind the byte that says that it is elsewhere. Where the task was removed since,
--- the log says so behind the dump.
+-- Returns a state with its large result inlined after the ELSEWHERE marker. If the task has since been removed,
+-- the log after the dump removes it again.
 local function with_result(id, stored)
   local state = unpack_state(stored)
   if state[RESULT] ~= ELSEWHERE then return stored end
@@ -66,9 +65,8 @@ local function with_result(id, stored)
   return pack_state(state)
 end
 
--- Reads the tasks of a dump: those that have not changed since its index, set by set, then
--- the images of the others. The locals are those of dump-next.lua.
--- The next tasks of a set that have not changed since; true when it is read to its end.
+-- Reads the next tasks of a set that are unchanged since the dump's index, and returns true at the end of the
+-- set. The others are read later, from their before-images.
 local function read_set(key)
   local ids = redis.call("ZRANGEBYSCORE", key, "(" .. d.after, d.max_sequence, "LIMIT", 0, room)
   if #ids == 0 then return true end

@@ -7,17 +7,17 @@
 -- leads next finds that, and restores Redis first.
 --- @include "keys.lua"
 local NOT_WHOLE = "-1"
-local STATE_LAYOUT = 4 -- that of snapshot-format.ts
+local STATE_LAYOUT = 4 -- as in snapshot-format.ts
 local position = { index = "0", term = "0", last = "-", mesh = "-" }
 
--- Reads it for a mesh: "<identity> <those that it has taken the place of> …", or "-" for any. What a mesh
--- left whose place was taken is not whole: its log went on from another entry. An error reply where the
--- keys hold the queue of another mesh, or one that a later release has written.
+-- Reads the position for `owner`, which is "<mesh ID> <superseded IDs> …", or "-" for any mesh. A superseded
+-- mesh's data counts as NOT_WHOLE, because its log has diverged. Returns an error reply if the keys hold
+-- another mesh's data or a later release's layout.
 function position.open(owner)
   local mesh, superseded = string.match(owner, "^(%S+)(.*)$")
   local stored = redis.pcall("GET", APPLIED)
   if stored then
-    -- Somebody else's value stands for nothing.
+    -- Another application's value counts as NOT_WHOLE.
     local text = type(stored) == "string" and stored or ""
     local index, term, last, found, layout =
       string.match(text, "^(%-?%d+) ?(%d*) ?([%d-]*) ?(%S*) ?(%d*)$")

@@ -1,19 +1,19 @@
 -- The attempts of a task that have ended, as its record keeps them.
 --- @include "state.lua"
 
--- The first bytes of a text, without half a character at their end.
+-- Truncates text to `max` bytes without splitting a character.
 local function cut(text, max)
   while bit.band(string.byte(text, max + 1) or 0, 192) == 128 do max = max - 1 end
   return string.sub(text, 1, max)
 end
 
--- Notes how the running attempt ended, and by which entry; a failed one with its stack.
+-- Records how the running attempt ended, the entry that ended it and, for a failure, its stack.
 local record_attempt
 do
   local MAX_ATTEMPTS, STACK = 20, 9
-  -- Most handlers fail in the same way again: such a stack is kept once, with the last attempt that has it.
+  -- Most handlers fail the same way repeatedly, so a repeated stack is stored only with its last attempt.
   local SAME_AS_NEXT = "\1"
-  -- So many different stacks are kept whole, and of others the beginning.
+  -- This many distinct stacks are stored in full. Older ones are truncated.
   local WHOLE_STACKS, SHORT_STACK_BYTES = 3, 1024
 
   local function make_room(history, stack)
@@ -39,6 +39,6 @@ do
       index, stack,
     }
     state[HISTORY] = cmsgpack.pack(history)
-    state.ended = { state[ATTEMPTS], outcome, message } -- for those who watch, see events.lua
+    state.ended = { state[ATTEMPTS], outcome, message } -- for watchers, see events.lua
   end
 end

@@ -6,12 +6,12 @@
 local hold_image, keep_images, keep_data, keep_key_image
 if dump then
   local held = {} -- id -> state as stored, of tasks that need an image if they change
-  -- What an image takes beside its text.
+  -- Size of an image excluding its text.
   local IMAGE_OVERHEAD = 100
   -- As MAX_ARGS in working-set.lua.
   local MAX_IMAGE_ARGS = 6000
 
-  -- In the order of bytes, which is that of the set of lanes; Lua's own follows the server's locale.
+  -- Compares bytewise, as the set of lanes does. Lua's comparison depends on the server's locale.
   local function is_before(a, b)
     for i = 1, math.min(#a, #b) do
       local x, y = string.byte(a, i), string.byte(b, i)
@@ -20,21 +20,21 @@ if dump then
     return #a < #b
   end
 
-  -- Whether the dump has read the place that a task has in this state.
+  -- Whether the dump has already read past a task in this state.
   local function is_passed(stage, state)
     if stage ~= dump.stage then return stage < dump.stage end
     if stage == STAGE.PENDING and state[LANE] ~= dump.lane then return is_before(state[LANE], dump.lane) end
     return tonumber(state[SEQUENCE]) <= dump.after
   end
 
-  -- A task that was loaded, in case it changes.
+  -- Remembers a loaded task's stored state, in case it changes.
   function hold_image(id, stored, state)
     if state[CHANGED] <= dump.index and not is_passed(STAGE_OF[state[STATUS]], state) then
       held[id] = stored
     end
   end
 
-  -- Keeps what was held of the tasks that are being written.
+  -- Saves the before-images of the tasks that are being written.
   function keep_images(ids)
     local list = { n = 0 }
     for _, id in ipairs(ids) do
@@ -53,15 +53,15 @@ if dump then
     end
   end
 
-  -- The data and steps of a task that is being removed: an image of it may be without.
-  -- An unchanged completed task is omitted instead: the log does nothing with it but remove it, and
-  -- retention can remove more during one dump than there is room for. One with variables is kept, because the
-  -- dump has those, and a replay removes them only with their task.
+  -- Saves the data and steps of a task that is being removed, because its image may lack them. An unchanged
+  -- completed task is omitted instead: the log can only remove it, and retention can remove more during one
+  -- dump than there is room for. One with variables is kept, because the dump has those, and a replay removes
+  -- them only with their task.
   function keep_data(id, state, has_variables)
     if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index and not has_variables then held[id] = nil end
     if tonumber(state[SEQUENCE]) > dump.max_sequence then return end
     if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not held[id]) then return end
-    -- "" for none: a new task with the id might have some.
+    -- Store "" for no data, because a new task with the same ID might have some.
     local data = redis.call("GET", DATA .. id) or ""
     if redis.call("HSETNX", DUMP_DATA, id, data) == 1 then
       local exported = steps.export(id, dump.index)
@@ -70,7 +70,7 @@ if dump then
     end
   end
 
-  -- What an idempotency key holds that is about to change.
+  -- Saves the value of an idempotency key that is about to change.
   function keep_key_image(key)
     if dump.stage ~= STAGE.KEYS then return end
     local value = redis.call("GET", IDEMPOTENT .. key) or ""

@@ -45,7 +45,7 @@ transitions[5], strides[5] = cancel, 1
 local function lift_options(id, state)
   local options = options_of(state)
   unlist_options(id, options)
-  redis.call("ZREM", SETTLING, id) -- whoever waits for it still, waits for its next end
+  redis.call("ZREM", SETTLING, id) -- remaining dependents now wait for it to finish again
   options[DEADLINE], options[WAITS] = 0, {}
   set_options(state, options)
   local key = options[UNIQUE_KEY]
@@ -150,9 +150,9 @@ transitions[8] = function(entry, command)
   return edits.edit(entry, id, unpack(command[3])) and { id } or {}
 end
 
--- Drop: removes dead tasks, or any finished ones. Held tasks and those in another state are left alone, and so are those of which others that
--- wait for them do not know yet that they are dead: a snapshot tells them by the task itself. Returns
--- the ids of those that are gone.
+-- Drop: removes dead tasks, or optionally any finished ones. It skips held tasks, and tasks whose dependents
+-- have not been updated yet, because a snapshot needs the task to update them. Returns the IDs of the removed
+-- tasks.
 -- command: kind, items (id), whether completed and cancelled tasks are removed too (optional)
 local function drop(entry, command)
   local dead, seen = {}, {}
@@ -171,12 +171,12 @@ end
 
 transitions[30], strides[30] = drop, 1
 
--- Operate: a call of a client. It takes effect where no entry before had this operation, and where it has
--- not expired; what it did is kept until its expiry, so that a call that comes again is told the same.
--- One that is known stays known until the later expiry. operation-table.ts says the same for the nodes.
--- command: kind, items (id), kind of the command, key of the operation, expiry, what else the command has
--- Keeps: {{id that was changed, …}, status that the first task had (0: no such task), state that it has
---        now where it is the only one and was changed, or "", task that holds its key, or ""}
+-- Operate: a client operation. It takes effect only if it is new and has not expired. Its outcome is stored
+-- until it expires, so a repeated call gets the same response. A repeat with a later expiry extends that time.
+-- operation-table.ts implements the same rules for the nodes.
+-- command: kind, items (id), kind of the command, key of the operation, expiry, the command's other values
+-- Stores: {{changed id, …}, previous status of the first task (0: no such task), its new state if it is the
+--         only task and was changed, or "", the task that holds its key, or ""}
 local function answer_of(ids, changed, status)
   local id = ids[1]
   local state = #ids == 1 and tasks[id]

@@ -10,9 +10,9 @@ end
 
 local tally, write_counts
 do
-  -- Lane -> status -> change: of all tasks, and of those that the audit under way has counted.
+  -- Lane -> status -> change, for all tasks and for those that a running audit has counted.
   local tallies, audit_tallies = {}, {}
-  -- The sequence that the audit has come to; nil where none is under way. See counting-next.lua.
+  -- The sequence that the audit has reached, or nil if none is running. See counting-next.lua.
   local counted_to = tonumber(redis.call("HGET", COUNTING, "after"))
 
   local function add_change(changes, lane, before, now)
@@ -25,7 +25,7 @@ do
     if HAS_COUNT[now] then of_lane[now] = (of_lane[now] or 0) + 1 end
   end
 
-  -- A task goes from one status to another; nil where it is not there.
+  -- Counts a status change. `before` or `now` is nil if the task does not exist.
   function tally(state, before, now)
     if not (HAS_COUNT[before] or HAS_COUNT[now]) then return end
     add_change(tallies, state[LANE], before, now)
@@ -34,7 +34,8 @@ do
     end
   end
 
-  -- A sorted set, whose bytes depend on the counts alone: a hash keeps the order of what came first.
+  -- Counts use a sorted set, whose encoding depends only on its content. A hash would depend on insertion
+  -- order.
   function write_counts()
     for lane, of_lane in pairs(tallies) do
       local key = COUNTS .. queue_of(lane)

@@ -48,7 +48,7 @@ local function mark_awaited(entry, id)
   touch(entry, id)
 end
 
--- Call it for each task that reaches its end.
+-- Call it for each task that finishes.
 local function ended(entry, id, state)
   release_key(entry, state)
   if state[OPTIONS] == "" then return end
@@ -78,7 +78,7 @@ local function cancel_dependent(entry, id, awaited)
   ended(entry, id, state)
 end
 
--- A task that waits for nothing any more is pending, or scheduled where its time has not come.
+-- A task with no remaining dependencies becomes pending, or stays scheduled until its start time.
 local function make_ready(entry, id)
   local state = tasks[id]
   if state[RUN_AT] > entry[2] then return touch(entry, id) end
@@ -87,8 +87,8 @@ local function make_ready(entry, id)
   report(entry, OUTCOME.PROMOTED, id) -- the leader does not know it yet
 end
 
--- Begins a new task that names others: those that have not ended are waited for. An id that is not
--- known was that of a task that has ended and was removed: nobody can tell that it completed.
+-- Makes a new task wait for its unfinished dependencies. An unknown ID belongs to a task that finished and was
+-- removed, so it cannot be assumed to have completed.
 local function begin_waiting(entry, id)
   local state = tasks[id]
   local options, waits, failed = options_of(state), {}, nil

@@ -3,7 +3,7 @@
 --- @include "clock.lua"
 --- @include "state.lua"
 local STAGE = {
-  KEYS = 1, KEPT_KEYS = 2, -- idempotency keys; those that changed meanwhile
+  KEYS = 1, KEPT_KEYS = 2, -- idempotency keys, then the before-images of changed ones
   PENDING = 3, RUNNING = 4, SCHEDULED = 5,
   DEAD = 6, CANCELLED = 7,
   COMPLETED = 7.5, -- older releases share the record, so the other stages keep their numbers
@@ -22,16 +22,16 @@ local DUMP_FIELDS = {
   "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "lease_ms", "deadline_ms", "max_sequence",
 }
 
-local dump -- fields of the dump under way, as numbers but for the lane
+local dump -- fields of the dump in progress, all numbers except the lane
 local is_dump_changed = false
 
--- Ends it with all that was kept for it.
+-- Ends the dump and deletes its before-images.
 local function drop_dump()
   redis.call("UNLINK", DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS)
   dump = nil
 end
 
--- For a dump whose lease is a TTL: what is kept outlives the dump by a little.
+-- If the dump's lease is a TTL, its before-images expire a little after it.
 local function expire_images(lease_ms)
   for _, key in ipairs({ DUMP_IMAGES, DUMP_DATA, DUMP_KEYS }) do
     redis.call("PEXPIRE", key, 2 * lease_ms)
@@ -47,7 +47,7 @@ local function open_dump()
   end
 end
 
--- Writes what was counted. Ends a dump whose owner is gone, or that would need too much memory.
+-- Saves the dump's counters. Ends the dump if its owner is gone or it needs too much memory.
 local function close_dump()
   if not dump then return end
   if dump.deadline_ms and dump.deadline_ms <= clock_ms() then return drop_dump() end

@@ -11,7 +11,7 @@ local WAKE_EVENT = "^taskmesh:wake:"
 
 local edits = {}
 setmetatable(edits, { __index = function(_, name)
-  -- Where a field starts, and the position after it. Both are where it belongs if it is absent.
+  -- Returns a field's start and the position after it. If it is absent, both are its insertion point.
   local function span_of(bytes, tag)
     local at = 1
     while at <= #bytes do
