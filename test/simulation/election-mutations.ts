@@ -134,8 +134,8 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "leadership-transfer.ts",
     "never gives a transfer up",
-    "    leadership.transfer = undefined;\n  }\n}\n\n/**\n * Hands over",
-    "  }\n}\n\n/**\n * Hands over",
+    "    leadership.transfer = undefined;\n  }\n}\n\n/**\n * Transfers leadership",
+    "  }\n}\n\n/**\n * Transfers leadership",
   ),
   mutation(
     "willingness.ts",

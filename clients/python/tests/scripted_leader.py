@@ -35,11 +35,11 @@ class Call:
 class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer):
     def __init__(self) -> None:
         self.version, self.term, self.credit_bytes = 4, 1, None
-        # The member addresses that it reports.
+        #: The member addresses that it reports.
         self.members: list[str] = []
         self.calls: list[Call] = []
         self.streams: list[Stream] = []
-        # The number of GetCluster calls.
+        #: The number of GetCluster calls.
         self.looks = 0
         #: While this is true, streamed calls get no response until `respond` or `release`.
         self.holds = False

@@ -22,7 +22,7 @@ from taskmesh.gen.external_worker_service_pb2 import TaskToRun
 
 MAX_RUNS = 300
 MAX_FAULTS = 3
-# A run that keeps its slot for this long is considered hung.
+#: A run that keeps its slot for this long is considered hung.
 MAX_RUN_SECONDS = 300
 TIMED_MODULES = "attempt call_record replay run step_function steps suspender turns"
 

@@ -26,10 +26,10 @@ from taskmesh.lease import Lease
 from taskmesh.node_stream import NodeStream
 
 LEASE_MS = 200
-# In seconds. Longer than the worker's initial timeout of half a lease.
+#: In seconds. Longer than the worker's initial timeout of half a lease.
 LATE = 0.15
 ENOUGH = 20
-# By this lease, the slow initial connection no longer affects the timeout.
+#: By this lease, the slow initial connection no longer affects the timeout.
 STALL_AFTER = 12
 
 

@@ -38,7 +38,6 @@ export interface Outbox<Types extends TaskTypes = TaskTypes> {
   submitMany(transaction: Transaction, tasks: readonly Submission<Types>[]): Promise<string[]>;
 }
 
-// All values are text, so that no driver encodes the JSON a second time.
 /** Valid defaults. The real ones, and the size limit, are settings of the mesh. */
 const ANY_MESH: SubmissionDefaults = {
   maxAttempts: 1,
@@ -46,6 +45,7 @@ const ANY_MESH: SubmissionDefaults = {
   maxDataBytes: Infinity,
 };
 
+// All values are text, so that no driver encodes the JSON a second time.
 const INSERT = `INSERT INTO taskmesh_outbox (id, type, data, options)
 SELECT id, type, data::json, options::jsonb
 FROM json_to_recordset($1::text::json) AS task (id text, type text, data text, options text)`;

@@ -1,5 +1,5 @@
 // Defines authenticated callers and their rights. The gRPC and HTTP servers check every call here. See
-// grpc-calls.ts and http-calls.ts for the right that each call requires.
+// contract/operations.ts for the right that each call requires.
 import type { X509Certificate } from "node:crypto";
 import { type CertifiedIdentity, identityOf, identityWords, makingWords } from "../tls/identity.js";
 import { type Grant, type Reach, reachOf, type Right } from "./grants.js";

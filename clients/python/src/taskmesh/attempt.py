@@ -40,7 +40,7 @@ from .values import native_json
 logger = logging.getLogger(__package__)
 
 MOST_RESULT_BYTES = 1_048_576
-# The mesh's maximum retry delay: one day, in seconds.
+#: The mesh's maximum retry delay: one day, in seconds.
 LONGEST_RETRY = 86_400
 
 #: One field of a TaskReport: `result`, `failure`, `suspended` or `handed_back`.
@@ -68,7 +68,7 @@ class Attempt:
         self.assigned = assigned
         self.current = current_of(assigned)
         self.outcome: Outcome | None = None
-        # Set when the attempt finishes here, and kept until the log confirms that.
+        #: Set when the attempt finishes here, and kept until the log confirms that.
         self.report: TaskReport | None = None
         #: Set by a runner that can stop the handler.
         self.interrupt: Callable[[], None] | None = None

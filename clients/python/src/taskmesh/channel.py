@@ -55,7 +55,7 @@ class RpcError(Exception):
     ) -> None:
         super().__init__(details)
         self.status, self.problem = status, problem
-        # Only a proxy responds with a status other than 200.
+        #: Only a proxy responds with a status other than 200.
         self.http_status = http_status
 
 

@@ -42,7 +42,7 @@ class Connection:
         self._mesh = PerProcess(lambda: Mesh(seeds, channels, self._transfers.get()))
         self._background = PerProcess(BackgroundLoop)
         self.timeout = timeout
-        # The window for starting retries. The last try needs time to report its failure.
+        #: The window for starting retries. The last try needs time to report its failure.
         self.retry_for = timeout - min(2.0, timeout / 2)
         self._writes = PerProcess(self._create_writes)
         self.seeds = frozenset(seeds)

@@ -37,7 +37,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 D = TypeVar("D")
 
-# The most unsent lines, which is the mesh's limit per batch. The oldest are dropped.
+#: The most unsent lines, which is the mesh's limit per batch. The oldest are dropped.
 MOST_LINES = 1_000
 MOST_CHARACTERS = 4_096
 

@@ -38,10 +38,10 @@ __all__ = ["Handle", "Status", "TaskInfo"]
 R = TypeVar("R")
 Difference = Literal["type", "queue", "data"]
 
-# How long one read waits for a task to finish before it is repeated, in seconds.
+#: How long one read waits for a task to finish before it is repeated, in seconds.
 AWAIT = 20.0
 LEAST_AWAIT = 1.0
-# The pause between reads if the nodes allow no waiting or are unreachable.
+#: The pause between reads if the nodes allow no waiting or are unreachable.
 POLL = 0.25
 FINISHED = (
     task_pb2.TASK_STATUS_COMPLETED,
@@ -68,7 +68,7 @@ class Handle(Generic[R]):
         self.created = created
         #: The fields in which that existing task differs from the submission.
         self.differs = differs
-        # A read at this log index or later sees the task.
+        #: A read at this log index or later sees the task.
         self._index = index
         self._result_types = result_types
 

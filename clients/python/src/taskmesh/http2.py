@@ -190,7 +190,7 @@ class Download:
     """Follows the boundaries of the gRPC messages that one stream receives."""
 
     def __init__(self) -> None:
-        # The bytes of the current message that have not arrived yet.
+        #: The bytes of the current message that have not arrived yet.
         self.missing_bytes = 0
         self.received_at = 0.0
         self._prefix = b""

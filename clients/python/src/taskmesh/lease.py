@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 import time
 
-# The most unanswered keepalives to track. Late responses to older ones are ignored.
+#: The most unanswered keepalives to track. Late responses to older ones are ignored.
 MOST_ASKED = 64
-# The factor by which the slowest response time decays with each faster response.
+#: The factor by which the slowest response time decays with each faster response.
 FORGETTING = 0.9
 
 
@@ -21,7 +21,7 @@ class Lease:
         self._asked_at: dict[int, float] = {}
         #: By the monotonic clock. Handlers' threads read it, too.
         self.ends_at = -math.inf
-        # The slowest recent response time, in seconds.
+        #: The slowest recent response time, in seconds.
         self.slowest_answer = 0.0
 
     @property

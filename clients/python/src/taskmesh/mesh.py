@@ -38,9 +38,9 @@ TASK_CONTROL_VERSION = 4
 TRY = 2.0
 LONGEST_TRY = 10.0
 LOOK = 0.5
-# Rediscover the leader this often even if calls succeed: a former leader forwards them.
+#: Rediscover the leader this often even if calls succeed: a former leader forwards them.
 LEADER_IS_FRESH = 2.0
-# The leader discovery interval while a streamed call has no response.
+#: The leader discovery interval while a streamed call has no response.
 SLOW_CALL = 0.75
 #: How long the commit and the response of a streamed call may take after its latest start.
 RESPONSE_GRACE = 10.0
@@ -48,10 +48,10 @@ RESPONSE_GRACE = 10.0
 SILENCE = 3.0
 #: How long reads avoid a node that did not respond.
 AVOID = 2.0
-# How long a proxy's timeout is remembered, and the shortest plausible one.
+#: How long a proxy's timeout is remembered, and the shortest plausible one.
 PROXY_TIMEOUT_MEMORY, MIN_PROXY_TIMEOUT = 600.0, 0.9
 FIRST_PAUSE, LONGEST_PAUSE = 0.025, 0.1
-# How long an operation stays valid, which is far longer than it is retried.
+#: How long an operation stays valid, which is far longer than it is retried.
 OPERATION_LIFETIME = 120.0
 
 
@@ -74,7 +74,7 @@ class Mesh:
         self._proxy_timeout, self._proxy_timeout_until = math.inf, 0.0
         self._looked_at = 0.0
         self._look: asyncio.Task[None] | None = None
-        # How far log time is ahead of this machine's clock, as a rejection reported.
+        #: How far log time is ahead of this machine's clock, as a rejection reported.
         self._log_time_ahead_ms = 0
 
     @property

@@ -123,7 +123,7 @@ class NodeStream:
         self._open: Attachment | None = None
         #: Streams that have failed since one last made progress.
         self._failures = 0
-        # Nodes abandoned as unresponsive since the last stable stream.
+        #: Nodes abandoned as unresponsive since the last stable stream.
         self._silences = 0
         #: From the latest welcome.
         self._short_lease_seconds: float | None = None

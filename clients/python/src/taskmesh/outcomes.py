@@ -16,13 +16,13 @@ class Fate(enum.Enum):
     """The outcome of a failed call."""
 
     REFUSED = enum.auto()
-    # The node is not the leader and could not find one.
+    #: The node is not the leader and could not find one.
     NOT_DONE = enum.auto()
-    # The response was lost, so the call may have been applied.
+    #: The response was lost, so the call may have been applied.
     LOST = enum.auto()
 
 
-# The statuses that gRPC or a proxy reports if the node's response did not arrive.
+#: The statuses that gRPC or a proxy reports if the node's response did not arrive.
 LOST = {
     Status.UNAVAILABLE,
     Status.DEADLINE_EXCEEDED,

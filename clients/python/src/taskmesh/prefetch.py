@@ -26,7 +26,7 @@ class Permit:
         #: For tasks that were not prefetched, which an older leader does not limit. Handlers'
         #: threads read it too.
         self.starts_until = math.inf
-        # The length to request. A permit that expires in transit would idle a distant worker.
+        #: The length to request. A permit that expires in transit would idle a distant worker.
         self.needed_seconds = PERMIT_SECONDS
         self._ends_at = self._last_start_limit = -math.inf
         self._last_round_trip = 0.0

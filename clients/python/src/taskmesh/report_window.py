@@ -14,7 +14,7 @@ from .gen.worker_service_pb2 import TaskReport
 MAX_UNCONFIRMED_BYTES = 1_048_576
 #: Smaller reports are held back only after a reset.
 LARGE_REPORT_BYTES = 2_048
-# A report is undeliverable after this many resets of streams where it was the only large one.
+#: A report is undeliverable after this many resets of streams where it was the only large one.
 MAX_RESETS = 4
 
 

@@ -64,13 +64,13 @@ class StepFailures:
         self._lock, self._log = run.lock, log
         #: The number of stored failures that this run has passed, by step.
         self._counts: Counter[str] = Counter()
-        # The failures that the handler has received and that are not void.
+        #: The failures that the handler has received and that are not void.
         self._standing: list[Failure] = []
-        # The failures since the handler's last call.
+        #: The failures since the handler's last call.
         self._recent: list[Failure] = []
         #: The latest one of each asyncio task or thread that has not made a call since.
         self._latest: dict[object, Failure] = {}
-        # The failures that no timeout or failed task has followed.
+        #: The failures that no timeout or failed task has followed.
         self._undisturbed: set[Failure] = set()
         #: The stored error that each step's latest call has replayed.
         self._replayed: dict[str, Failure] = {}

@@ -34,7 +34,7 @@ from .turns import POLL_SECONDS, when_quiet
 
 #: How long a suspension is postponed for a branch that might never finish.
 GRACE_SECONDS = 5.0
-# The grace period for I/O that the handler appears to need.
+#: The grace period for I/O that the handler appears to need.
 IO_GRACE_SECONDS = 600.0
 #: The first revisit is immediate. The pauses then grow faster than the grace period.
 REVISIT_SECONDS = 5.0

@@ -72,8 +72,8 @@ SETTLE = 3.0
 #: Small, so that a stream that a proxy cuts short delivers some. A larger item is sent alone.
 MESSAGE_BYTES = 65_536
 LINES_OF_A_LOG = 100
-# The GIL switch interval, in seconds. Renewing a lease takes several turns, each behind every
-# CPU-bound thread. With Python's default of 5 ms, ten such threads make the lease expire.
+#: The GIL switch interval, in seconds. Renewing a lease takes several turns, each behind every
+#: CPU-bound thread. With Python's default of 5 ms, ten such threads make the lease expire.
 TURN = 0.0005
 MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
 #: How long the first tasks wait for a witness, without which a crash would go unnoticed.
@@ -178,7 +178,7 @@ class Worker:
             self._beat,
             self._stream_reset,
         )
-        # The attempts that the mesh has assigned to this worker and not ended, by task ID.
+        #: The attempts that the mesh has assigned to this worker and not ended, by task ID.
         self._attempts: dict[str, Attempt] = {}
         #: Attempts with a key whose handlers were stopped and have not returned, and since when.
         self._abandoned: dict[Attempt, float] = {}
@@ -191,7 +191,7 @@ class Worker:
         self._report_timer: asyncio.TimerHandle | None = None
         self._unsent: list[TaskReport] = []
         self._window = ReportWindow()
-        # Tasks assigned up to this index may have been reassigned while no lease was held.
+        #: Tasks assigned up to this index may have been reassigned while no lease was held.
         self._doubted_index = 0
         self._seen_index = 0
         self._mesh_id = ""

@@ -1,6 +1,6 @@
--- Applies committed log entries, in log order, in one atomic step with the applied index. Refuses a
--- gap and a repeat: whoever calls, Redis sees every committed entry once and in order. The outcome
--- depends on no clock, no randomness, and not on how entries are cut into calls.
+-- Applies committed entries in log order, atomically with the applied index. It rejects gaps and repeats, so
+-- Redis applies each entry exactly once. The result does not depend on clocks, randomness or how entries are
+-- split into calls.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  index before the first entry   ARGV[2] index of the last entry   ARGV[3] its term
 -- ARGV[4]  entries in MessagePack: {index, at_ms, {command, …}}; a command: {kind, …}
@@ -26,7 +26,7 @@ local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 -- which the first is the task ID. A command without a stride names no tasks.
 local transitions, strides = {}, {}
 --- @enclose "run-commands.lua"
--- Redis makes all functions anew for each call, and most calls have no other commands than these.
+-- Redis recreates every function on each call, so the less common commands are defined only if needed.
 local FIRST_STEP_KIND, LAST_STEP_KIND, VARIABLES_KIND = 90, 91, 96
 local has_others = false
 do

@@ -1,4 +1,4 @@
--- Looks whether the state of tasks and the sets that they are in say the same. Changes nothing.
+-- Checks that task states agree with the sets that list them. Read-only.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  "" to look at tasks, whatever sets they are in; or the name of a set, to look at its members
 -- ARGV[2…] ids

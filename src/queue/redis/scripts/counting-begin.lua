@@ -1,6 +1,6 @@
--- Begins to count the tasks of each queue, to hold the counts that are kept against them. From here on
--- counts.lua is told what changes behind it. One at a time: another one that is under way is lost, and
--- that of an owner who is gone ends by itself when its lease does.
+-- Starts a recount of each queue's tasks, to verify the stored counts. From now on, counts.lua tracks changes
+-- to tasks that are already counted. It replaces any count in progress. An abandoned count expires with its
+-- lease.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] lease in ms
 -- Returns  "OK"; error "COUNTINGLOST …" while a snapshot is being loaded, or has to be, and "LATERLAYOUT <layout>"

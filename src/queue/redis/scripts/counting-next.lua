@@ -1,6 +1,5 @@
--- Counts the next tasks by queue and status, in the order of their sequence; when all are counted,
--- compares the next queues. What a batch changes of a task that is counted already, counts.lua adds in the
--- same atomic step as to the counts that are kept: at the end both are of one moment, whatever goes on.
+-- Counts the next tasks by queue and status, in sequence order. Once all are counted, it compares the next
+-- queues. counts.lua updates the recount atomically with the stored counts, so both describe the same moment.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] step, 0 for the first   ARGV[3] most tasks   ARGV[4] most queues
 -- Returns  {done, queue, status, count that is kept, tasks that there are, …}: done is 1 at the end;

@@ -1,6 +1,6 @@
--- Begins a dump of all tasks and idempotency keys, as of the applied index.
--- From here on before-images.lua keeps what a later entry changes before it is read. One dump at a time: that
--- of an owner who is gone ends by itself when its lease does.
+-- Starts a dump of all tasks and idempotency keys as of the applied index. From now on, before-images.lua
+-- saves unread values before later entries change them. Only one dump runs at a time. An abandoned dump
+-- expires with its lease.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] lease in ms   ARGV[3] tasks that one entry may submit
 -- ARGV[4]  most bytes that are kept for it

@@ -1,4 +1,4 @@
--- Ends a dump, wherever it is; one of another owner is left alone.
+-- Ends the caller's dump at any stage. Another owner's dump is unaffected.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner
 -- Returns  whether it was there, 1 or 0

@@ -1,4 +1,4 @@
--- Reads the next piece of a dump, and moves the dump past it in the same step.
+-- Atomically reads the next piece of a dump and advances past it.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] step, 0 for the first   ARGV[3] most tasks or keys, about
 -- ARGV[4]  most bytes, about

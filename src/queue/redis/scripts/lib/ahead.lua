@@ -1,5 +1,5 @@
--- An attempt may run, and its handler tell something, before Redis has the entry that gave it to its node.
--- Its task is there soon.
+-- A handler can report before Redis has applied the entry that assigned its attempt. The task appears soon
+-- afterwards.
 --- @include "applied.lua"
 position.open("-")
 local function is_ahead(fence) return tonumber(fence) > tonumber(position.index) end

@@ -1,10 +1,9 @@
--- What Redis reflects, as applied-value.ts reads it: "<index> <term> <last> <mesh> <layout>". Last is the
--- index of the last entry that changed a task, mesh the identity of the log; "-" where it is not known, as
--- the events before a snapshot that was restored are not. Layout is how the state under these keys is written.
--- A script does not take back what it wrote before it failed, whatever ended it: a command that its user
--- may not call, a key of another type, a defect. So its first write says that nothing here is to be
--- believed, "-1 0 <index before> <mesh>", and its last one what is: where it dies between the two, whoever
--- leads next finds that, and restores Redis first.
+-- The applied position, as applied-value.ts reads it: "<index> <term> <last> <mesh> <layout>". <last> is the
+-- index of the last entry that changed a task, and <mesh> is the mesh ID. Either is "-" if unknown, as <last>
+-- is after a restore. <layout> is the storage format. Redis does not roll back a script that fails, for
+-- example on a denied command, a key of the wrong type or a bug. A script therefore first marks the data as
+-- invalid, with "-1 0 <previous index> <mesh>", and writes the new position last. If it fails in between, the
+-- next leader finds the marker and restores Redis.
 --- @include "keys.lua"
 local NOT_WHOLE = "-1"
 local STATE_LAYOUT = 4 -- as in snapshot-format.ts

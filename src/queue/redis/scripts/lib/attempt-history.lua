@@ -1,4 +1,4 @@
--- The attempts of a task that have ended, as its record keeps them.
+-- Maintains the history of a task's ended attempts.
 --- @include "state.lua"
 
 -- Truncates text to `max` bytes without splitting a character.

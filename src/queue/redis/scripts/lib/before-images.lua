@@ -1,6 +1,6 @@
--- While a dump is under way, keeps what it has yet to read as it was at the dump's index, the first
--- time that a later entry changes it: the dump is then exact, though the mesh goes on. A dump reads
--- stage by stage, and the sets of a stage by sequence: what it has passed needs no image.
+-- While a dump is in progress, saves the original value of anything unread before a later entry first changes
+-- it. This keeps the dump consistent while the mesh runs. A dump reads stage by stage, in sequence order, so
+-- what it has already read needs no image.
 --- @include "dump-record.lua"
 --- @include "steps.lua"
 local hold_image, keep_images, keep_data, keep_key_image

@@ -1,5 +1,5 @@
--- How many tasks of each queue are scheduled or have ended. Those that are pending or running are
--- not counted here: their lanes, and the table of assignments, have a size.
+-- Counts each queue's scheduled and finished tasks. Pending and running tasks are counted by the sizes of
+-- their lanes and of the assignment table.
 --- @include "clock.lua"
 --- @include "state.lua"
 local HAS_COUNT = { [SCHEDULED] = true, [COMPLETED] = true, [DEAD] = true, [CANCELLED] = true }

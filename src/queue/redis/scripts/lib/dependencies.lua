@@ -1,5 +1,5 @@
--- What the end of a task means for those that wait for it. An end is noted in a set and told to the
--- leader; Settle then goes through those that wait, a bounded number for each entry.
+-- Updates dependents when a task finishes. The task is added to a set and reported to the leader. Settle then
+-- processes a limited number of its dependents per entry.
 --- @include "outcome.lua"
 --- @include "options.lua"
 --- @include "backlog-index.lua"

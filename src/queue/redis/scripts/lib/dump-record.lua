@@ -1,5 +1,5 @@
--- The record of the dump under way, as a batch of entries finds it and leaves it; dump-begin.lua makes
--- it, dump-next.lua moves it on, stage by stage.
+-- Loads and saves the record of the dump in progress around each batch of entries. dump-begin.lua creates it,
+-- and dump-next.lua advances it.
 --- @include "clock.lua"
 --- @include "state.lua"
 local STAGE = {

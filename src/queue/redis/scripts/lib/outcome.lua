@@ -1,4 +1,4 @@
--- Collects the results of an entry that the leader needs. outcome-decoder.ts reads the same fields.
+-- Collects the results of an entry that the leader needs. apply-outcome.ts reads the same fields.
 --- @include "working-set.lua"
 local OUTCOME = {
   DUPLICATES = 2, STALE = 3, CANCELLED = 4, RETRIED = 5, PROMOTED = 6, CONTRADICTIONS = 7, SETTLING = 8,
