@@ -111,23 +111,16 @@ export class QueueLeader {
     });
     const credit = (this.#credit = createCredit(parts, gates));
     const { suspensions = new ResumableSuspensions(table) } = parts;
-    const affinity = new Affinity({
-      suspensions,
-      workers,
-      pending,
-      speculativeState,
-      promotions,
-      now,
-    });
+    const state = { speculativeState, pending, promotions, turn, now };
+    const affinity = new Affinity({ ...state, suspensions, workers });
     const placing = { workers, policy, credit, affinity, placements: this.placements };
     const proposer = new EntryProposer({
-      ...{ log, speculativeState, pending, promotions, turn, now, ...placing },
+      ...{ ...state, ...placing, log },
       onLost: parts.onLost,
       seals: parts.seals,
       version: parts.version,
     });
-    const readLimit = parts.backlogReadLimit;
-    const backlog = new Backlog({ pending, reader, speculativeState, turn, now, readLimit });
+    const backlog = new Backlog({ ...state, reader, readLimit: parts.backlogReadLimit });
     const dependents = new Dependents({ now, reader, table, proposer, promotions, slackMs });
     const memory = new MemoryMonitor(reader, log);
     const retention = new Retention({
@@ -138,29 +131,14 @@ export class QueueLeader {
     });
     const progress = new RedisProgress({
       ...parts,
-      ...{
-        log,
-        pending,
-        backlog,
-        speculativeState,
-        promotions,
-        dependents,
-        retention,
-        memory,
-        turn,
-      },
-      ...{ affinity, proposer },
+      ...{ ...state, log, backlog, dependents, retention, memory, affinity, proposer },
       onApplied: () => this.intake.releaseHeld(),
       onAwaited: () => this.#sync.wake(),
       onOutcome: (outcome) => this.#learn(outcome),
     });
     this.#recorder = createRecorder(parts, proposer);
-    const types = new KnownTypes({
-      remembered: this.#recorder,
-      workers,
-      acceptUnknown: settings.acceptUnknownTypes,
-      monotonicMs: this.#monotonicMs,
-    });
+    const known = { remembered: this.#recorder, acceptUnknown: settings.acceptUnknownTypes };
+    const types = new KnownTypes({ ...known, workers, monotonicMs: this.#monotonicMs });
     const admission = new Admission({
       ...{ log, proposer, speculativeState, memory, maxUnappliedBytes },
       operations: parts.operations,
