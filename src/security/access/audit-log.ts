@@ -1,6 +1,6 @@
 // Writes the audit log, with one JSON line for each mutating call, including rejected ones. Full files are
 // rotated and the oldest is deleted.
-import { closeSync, mkdirSync, openSync, renameSync, statSync } from "node:fs";
+import { closeSync, mkdirSync, openSync, renameSync, rmSync, statSync } from "node:fs";
 import path from "node:path";
 import { type Logger, pino, stdTimeFunctions } from "pino";
 import { AccessError } from "./secret-files.js";

@@ -53,6 +53,17 @@ test("the size and number of files are limited", async () => {
   ]);
 });
 
+test("a single file is replaced when it reaches its size in bytes", async () => {
+  const audit = new AuditLog({ folder, name: "gateway", maxBytes: 10_000, files: 1, log });
+  const read = (): string => readFileSync(path.join(folder, "gateway.jsonl"), "utf8");
+  for (let at = 0; at < 30; at += 1) {
+    audit.write({ ...CALL, target: `/${at}/${"語".repeat(150)}` });
+    await waitFor("the line is written", () => read().includes(`"/${at}/`));
+    expect(Buffer.byteLength(read())).toBeLessThanOrEqual(10_000);
+  }
+  audit.close();
+});
+
 test("each caller has a rate limit that refills over time", () => {
   const rates = new CallRates(10);
   const ada = { kind: "granted", name: "ada", grants: [{ role: "read" }] } as const;
