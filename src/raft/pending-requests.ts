@@ -2,7 +2,6 @@
 import type { Entry, LogIndex, NodeId, ProposalRejection, Term, ReadReady } from "./core/index.js";
 import { ProposalLost, NoLeader } from "./errors.js";
 
-
 export type Proposal =
   | {
       readonly kind: "accepted";

@@ -168,16 +168,22 @@ attempt 1 on n3 (entry 58)
       { both: true, delayMs: 200, jitterMs: 50 },
     ],
     [["drop", "n1", "n2", "10%"], { both: true, loss: 0.1 }],
-  ])("chaos %j reports which nodes applied the fault and which were unreachable", async (args, body) => {
-    const { code, stdout, stderr } = await cli(["chaos", ...args, "--url", url]);
+  ])(
+    "chaos %j reports which nodes applied the fault and which were unreachable",
+    async (args, body) => {
+      const { code, stdout, stderr } = await cli(["chaos", ...args, "--url", url]);
 
-    expect(requests.at(-1)).toEqual({
-      line: "PUT /chaos/links",
-      body: { from: "n1", to: "n2", ...body },
-    });
-    expect([code, stdout]).toEqual([0, expect.stringMatching(/^n1 <?-> n2: .* applied at n1\n$/)]);
-    expect(stderr).toBe("n2 could not be notified: no connection\n");
-  });
+      expect(requests.at(-1)).toEqual({
+        line: "PUT /chaos/links",
+        body: { from: "n1", to: "n2", ...body },
+      });
+      expect([code, stdout]).toEqual([
+        0,
+        expect.stringMatching(/^n1 <?-> n2: .* applied at n1\n$/),
+      ]);
+      expect(stderr).toBe("n2 could not be notified: no connection\n");
+    },
+  );
 
   test("chaos list shows link faults, and heal clears one or all", async () => {
     const { stdout } = await cli(["chaos", "list", "--url", url]);

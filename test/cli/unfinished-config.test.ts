@@ -19,16 +19,13 @@ test.for([
   ["certificates", BEYOND_THIS_MACHINE, "certs init --folder {}/certs", "certs/ca.crt"],
   ["the mesh's token", WITH_TOKENS, "tokens add mesh --role mesh --to {}/mesh", "mesh"],
   ["keys", WITH_TOKENS, "keys new --file {}/keys.json", "keys.json"],
-] as const)(
-  "creates %s while the config is invalid",
-  async ([, config, line, made]) => {
-    const file = path.join(folder, "config.json");
-    writeFileSync(file, JSON.stringify(config));
-    expect((await cli(["config", "check", "--config", file])).code).not.toBe(0);
+] as const)("creates %s while the config is invalid", async ([, config, line, made]) => {
+  const file = path.join(folder, "config.json");
+  writeFileSync(file, JSON.stringify(config));
+  expect((await cli(["config", "check", "--config", file])).code).not.toBe(0);
 
-    const { code } = await cli([...line.replace("{}", folder).split(" "), "--config", file]);
+  const { code } = await cli([...line.replace("{}", folder).split(" "), "--config", file]);
 
-    expect(code).toBe(0);
-    expect(existsSync(path.join(folder, made))).toBe(true);
-  },
-);
+  expect(code).toBe(0);
+  expect(existsSync(path.join(folder, made))).toBe(true);
+});

@@ -28,58 +28,52 @@ function configOnPage(): string {
 }
 
 describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs Linux)", () => {
-  test(
-    "form a mesh that runs tasks even after one is killed",
-    { timeout: 120_000 },
-    async () => {
-      buildCli();
-      const redis = await RedisServer.start({ appendOnly: true, password: PASSWORD });
-      cleanups.push(() => redis.stop());
-      const [gatewayPort = 0, grpcPort = 0, metricsPort = 0] = await freePorts(3);
-      const certs = path.join(folder, "certs");
-      expect(await cli(["certs", "init", "--folder", certs])).toMatchObject({ code: 0 });
-      const client = readCertificates({
-        ca: path.join(certs, "ca.crt"),
-        certificate: path.join(certs, "client.crt"),
-        key: path.join(certs, "client.key"),
+  test("form a mesh that runs tasks even after one is killed", { timeout: 120_000 }, async () => {
+    buildCli();
+    const redis = await RedisServer.start({ appendOnly: true, password: PASSWORD });
+    cleanups.push(() => redis.stop());
+    const [gatewayPort = 0, grpcPort = 0, metricsPort = 0] = await freePorts(3);
+    const certs = path.join(folder, "certs");
+    expect(await cli(["certs", "init", "--folder", certs])).toMatchObject({ code: 0 });
+    const client = readCertificates({
+      ca: path.join(certs, "ca.crt"),
+      certificate: path.join(certs, "client.crt"),
+      key: path.join(certs, "client.key"),
+    });
+    const start = (at: number, command: string) => {
+      const text = configOnPage()
+        .replace("redis://10.0.0.1:6379", redis.url)
+        .replaceAll("10.0.0.1", `127.0.0.${at}`)
+        .replace('"n1"', `"n${at}"`);
+      const file = path.join(folder, `${at}.json`);
+      writeFileSync(file, text);
+      const child = startCli([command], {
+        ...{ TASKMESH_CONFIG: file, TASKMESH_DATA: path.join(folder, `${at}`) },
+        ...{ TASKMESH_REDIS_PASSWORD: PASSWORD, TASKMESH_GATEWAY_PORT: String(gatewayPort) },
+        ...{ TASKMESH_GRPC_PORT: String(grpcPort), TASKMESH_METRICS_PORT: String(metricsPort) },
       });
-      const start = (at: number, command: string) => {
-        const text = configOnPage()
-          .replace("redis://10.0.0.1:6379", redis.url)
-          .replaceAll("10.0.0.1", `127.0.0.${at}`)
-          .replace('"n1"', `"n${at}"`);
-        const file = path.join(folder, `${at}.json`);
-        writeFileSync(file, text);
-        const child = startCli([command], {
-          ...{ TASKMESH_CONFIG: file, TASKMESH_DATA: path.join(folder, `${at}`) },
-          ...{ TASKMESH_REDIS_PASSWORD: PASSWORD, TASKMESH_GATEWAY_PORT: String(gatewayPort) },
-          ...{ TASKMESH_GRPC_PORT: String(grpcPort), TASKMESH_METRICS_PORT: String(metricsPort) },
-        });
-        const end = ended(child);
-        cleanups.push(() => child.kill("SIGKILL") && end);
-        return { child, end };
-      };
+      const end = ended(child);
+      cleanups.push(() => child.kill("SIGKILL") && end);
+      return { child, end };
+    };
 
-      const machines = [1, 2, 3].map((at) => start(at, "node"));
-      start(2, "gateway");
+    const machines = [1, 2, 3].map((at) => start(at, "node"));
+    start(2, "gateway");
 
-      const http = new MeshHttp(
-        `https://127.0.0.2:${gatewayPort}`,
-        gatewayFetch(() => client, "taskmesh"),
-      );
-      const workers = await waitFor("all take work", async () => {
-        const found = await http.workers();
-        return found.length === 3 && found;
-      });
-      expect(workers.map(({ id, address }) => `${id} ${address}`).sort()).toEqual(
-        [1, 2, 3].map((at) => `n${at} 127.0.0.${at}:${grpcPort}`),
-      );
+    const http = new MeshHttp(
+      `https://127.0.0.2:${gatewayPort}`,
+      gatewayFetch(() => client, "taskmesh"),
+    );
+    const workers = await waitFor("all take work", async () => {
+      const found = await http.workers();
+      return found.length === 3 && found;
+    });
+    expect(workers.map(({ id, address }) => `${id} ${address}`).sort()).toEqual(
+      [1, 2, 3].map((at) => `n${at} 127.0.0.${at}:${grpcPort}`),
+    );
 
-      machines[0]?.child.kill("SIGKILL");
-      const { id } = await waitFor("it is accepted", () =>
-        http.submit({ type: "process", data: 1 }),
-      );
-      expect((await http.ended(id)).status).toBe("completed");
-    },
-  );
+    machines[0]?.child.kill("SIGKILL");
+    const { id } = await waitFor("it is accepted", () => http.submit({ type: "process", data: 1 }));
+    expect((await http.ended(id)).status).toBe("completed");
+  });
 });

@@ -148,15 +148,12 @@ describe("an unsupported parameter", () => {
     ["POST", "/queues/mail/pause", '{"forMs":1}', "forMs"],
     ["PUT", "/queues/mail?weight=2", "{}", "weight"],
     ["POST", "/tasks?queue=mail", '{"type":"process"}', "queue"],
-  ] as const)(
-    "is rejected by name instead of ignored: %s %s",
-    async (method, url, body, field) => {
-      const answer = await call(method, url, body);
+  ] as const)("is rejected by name instead of ignored: %s %s", async (method, url, body, field) => {
+    const answer = await call(method, url, body);
 
-      expect(answer.is).toEqual([422, "invalid_field"]);
-      expect(answer.body["field"]).toBe(field);
-    },
-  );
+    expect(answer.is).toEqual([422, "invalid_field"]);
+    expect(answer.body["field"]).toBe(field);
+  });
 });
 
 describe("a malformed HTTP request", () => {

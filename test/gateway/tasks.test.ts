@@ -109,15 +109,20 @@ describe("POST /tasks", () => {
     ["nothing", { type: "process", data: { b: [1], a: null } }, undefined],
     ["its data", { type: "process", data: { a: null, b: [2] } }, ["data"]],
     ["its type and data", { type: "resize" }, ["type", "data"]],
-  ])("reports that the task of a known Idempotency-Key differs in %s", async (_, again, differs) => {
-    const body = { type: "process", data: { a: null, b: [1] }, idempotencyKey: "same" };
-    const first = await post(body);
-    const second = await post({ ...again, idempotencyKey: "same" });
+  ])(
+    "reports that the task of a known Idempotency-Key differs in %s",
+    async (_, again, differs) => {
+      const body = { type: "process", data: { a: null, b: [1] }, idempotencyKey: "same" };
+      const first = await post(body);
+      const second = await post({ ...again, idempotencyKey: "same" });
 
-    expect(second.statusCode).toBe(200);
-    const warnings = differs?.includes("type") ? [expect.stringContaining("keyScope")] : undefined;
-    expect(second.json()).toEqual({ ...first.json<object>(), differs, warnings });
-  });
+      expect(second.statusCode).toBe(200);
+      const warnings = differs?.includes("type")
+        ? [expect.stringContaining("keyScope")]
+        : undefined;
+      expect(second.json()).toEqual({ ...first.json<object>(), differs, warnings });
+    },
+  );
 
   it.each([null, 0, false, "", 'é\u2028"\\', [1, [2]], { a: { b: null } }, { __proto__x: 1 }])(
     "keeps any JSON value as data: %j",

@@ -66,23 +66,26 @@ describe("context.submit", () => {
 });
 
 describe("context.results", () => {
-  test.each(["gather", "gather-outside"])("gives %s the results of its dependencies", async (type) => {
-    const done = await mesh.http.submit({ type: "process", data: "first" });
-    const dead = await mesh.http.submit({ type: "fail", maxAttempts: 1 });
-    const after = [done.id, dead.id];
+  test.each(["gather", "gather-outside"])(
+    "gives %s the results of its dependencies",
+    async (type) => {
+      const done = await mesh.http.submit({ type: "process", data: "first" });
+      const dead = await mesh.http.submit({ type: "fail", maxAttempts: 1 });
+      const after = [done.id, dead.id];
 
-    const { id } = await mesh.http.submit({ type, after, onDependencyFailure: "run" });
+      const { id } = await mesh.http.submit({ type, after, onDependencyFailure: "run" });
 
-    expect((await mesh.http.ended(id)).result).toEqual([
-      {
-        id: done.id,
-        status: "completed",
-        result: { output: "Processed: first" },
-        isLeftOut: false,
-      },
-      { id: dead.id, status: "dead", result: null, isLeftOut: false },
-    ]);
-  });
+      expect((await mesh.http.ended(id)).result).toEqual([
+        {
+          id: done.id,
+          status: "completed",
+          result: { output: "Processed: first" },
+          isLeftOut: false,
+        },
+        { id: dead.id, status: "dead", result: null, isLeftOut: false },
+      ]);
+    },
+  );
 });
 
 test("metadata is stored, returned, searchable and passed to the handler", async () => {

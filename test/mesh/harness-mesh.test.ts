@@ -22,7 +22,7 @@ describe("a leader that is killed", () => {
 });
 
 describe("a Redis that is down", () => {
-  story("is waited for, and is back with everything", async (mesh) => {
+  story("is waited for, and returns with all its data", async (mesh) => {
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
     await mesh.workGoesOn(5);
 

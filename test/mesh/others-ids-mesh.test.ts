@@ -30,29 +30,32 @@ function worker(node: string, token: string, given: TaskToRun[] = []): RawWorker
   return raw;
 }
 
-test.each(["n1", "n2"])("a caller with a narrower scope cannot take over a worker's session at %s", async (node) => {
-  const type = `secret-${node}`;
-  const session = `session${node}`;
-  const given: TaskToRun[] = [];
-  const honest = worker("n1", all, given);
-  honest.hello({ session, types: [type] });
-  await waitFor("it is welcome", () => honest.heard.length > 0);
-  honest.live();
-  const { id } = await mesh.http.submit({ type, queue: "reports", data: "secret" });
-  await waitFor("it runs", () => given.length === 1);
-  await waitFor("every node knows", async () => (await mesh.http.task(id)).status === "running");
+test.each(["n1", "n2"])(
+  "a caller with a narrower scope cannot take over a worker's session at %s",
+  async (node) => {
+    const type = `secret-${node}`;
+    const session = `session${node}`;
+    const given: TaskToRun[] = [];
+    const honest = worker("n1", all, given);
+    honest.hello({ session, types: [type] });
+    await waitFor("it is welcome", () => honest.heard.length > 0);
+    honest.live();
+    const { id } = await mesh.http.submit({ type, queue: "reports", data: "secret" });
+    await waitFor("it runs", () => given.length === 1);
+    await waitFor("every node knows", async () => (await mesh.http.task(id)).status === "running");
 
-  const stolen: TaskToRun[] = [];
-  const thief = worker(node, mail, stolen);
-  thief.hello({ session, types: [type], attachment: 9 });
-  await waitFor("it is refused", () => thief.ended !== undefined);
+    const stolen: TaskToRun[] = [];
+    const thief = worker(node, mail, stolen);
+    thief.hello({ session, types: [type], attachment: 9 });
+    await waitFor("it is refused", () => thief.ended !== undefined);
 
-  expect(thief.ended?.details).toContain("start a new session");
-  expect(stolen).toEqual([]);
-  expect(honest.ended).toBeUndefined();
-  for (const task of given) honest.report(task, { $case: "result", value: "1" });
-  expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", result: 1 });
-});
+    expect(thief.ended?.details).toContain("start a new session");
+    expect(stolen).toEqual([]);
+    expect(honest.ended).toBeUndefined();
+    for (const task of given) honest.report(task, { $case: "result", value: "1" });
+    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", result: 1 });
+  },
+);
 
 function showing(token: string): Metadata {
   const shown = new Metadata();

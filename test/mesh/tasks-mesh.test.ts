@@ -202,27 +202,30 @@ describe("many clients that wait for a task", () => {
 });
 
 describe("a node that stops", () => {
-  test.each(["a follower", "the leader"])("hands back its running tasks if it is %s", async (which) => {
-    const leader = await mesh.leader();
-    const tasks = await Promise.all(Array.from({ length: 12 }, () => heldTask()));
-    const stopped = which === "the leader" ? leader : await mesh.follower();
-    const its = tasks.filter(({ workerId }) => workerId === stopped);
-    expect(its.length).toBeGreaterThan(0);
+  test.each(["a follower", "the leader"])(
+    "hands back its running tasks if it is %s",
+    async (which) => {
+      const leader = await mesh.leader();
+      const tasks = await Promise.all(Array.from({ length: 12 }, () => heldTask()));
+      const stopped = which === "the leader" ? leader : await mesh.follower();
+      const its = tasks.filter(({ workerId }) => workerId === stopped);
+      expect(its.length).toBeGreaterThan(0);
 
-    await mesh.stopNode(stopped);
+      await mesh.stopNode(stopped);
 
-    for (const { id } of its) {
-      const task = await waitFor("another node runs it", async () => {
-        const now = await mesh.http.task(id);
-        return now.status === "running" && now.workerId !== stopped && now;
-      });
-      expect(task.history.map(({ outcome }) => outcome)).toEqual(["handed_back"]);
-      // On a busy machine, the lease may have expired just before.
-      const [aborted] = mesh.journal.of(id, "aborted");
-      expect(["stopping", "lease-lost"]).toContain(aborted?.reason);
-    }
-    for (const { id } of tasks) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
-    await mesh.startNode(stopped);
-    await mesh.whole(3);
-  });
+      for (const { id } of its) {
+        const task = await waitFor("another node runs it", async () => {
+          const now = await mesh.http.task(id);
+          return now.status === "running" && now.workerId !== stopped && now;
+        });
+        expect(task.history.map(({ outcome }) => outcome)).toEqual(["handed_back"]);
+        // On a busy machine, the lease may have expired just before.
+        const [aborted] = mesh.journal.of(id, "aborted");
+        expect(["stopping", "lease-lost"]).toContain(aborted?.reason);
+      }
+      for (const { id } of tasks) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
+      await mesh.startNode(stopped);
+      await mesh.whole(3);
+    },
+  );
 });

@@ -47,15 +47,12 @@ describe("the exit of a host", () => {
     ],
     ["its heap was full", { end: { kind: "out-of-memory" } as const }],
     ["it ended without a word", {}],
-  ])(
-    "marks every started attempt as lost if the cause is ambiguous: %s",
-    (_, evidence) => {
-      expect(verdict(evidence)).toMatchObject({
-        told: ["lost", "lost", "given back"],
-        culprit: undefined,
-      });
-    },
-  );
+  ])("marks every started attempt as lost if the cause is ambiguous: %s", (_, evidence) => {
+    expect(verdict(evidence)).toMatchObject({
+      told: ["lost", "lost", "given back"],
+      culprit: undefined,
+    });
+  });
 
   test.each([
     ["failure", { blocked: { number: undefined, forMs: 1 } }],

@@ -80,7 +80,9 @@ def test_only_an_explicit_timeout_interrupts_a_slow_transfer(
     assert len(node.items) == 1
 
 
-def test_an_upload_to_a_frozen_node_fails_on_the_ping_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_upload_to_a_frozen_node_fails_on_the_ping_timeout(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("taskmesh.http2.TICK_SECONDS", 0.05)
     request = messages.SubmitTaskRequest(data=LARGE)
 

@@ -1,7 +1,6 @@
 // Converts zod schemas to JSON Schemas, and builds examples from them.
 import { z } from "zod";
 
-
 export type JsonSchema = z.core.JSONSchema.BaseSchema;
 
 const REFERENCE = "#/components/schemas/";

@@ -190,7 +190,6 @@ export const retries = z
   })
   .prefault({});
 
-
 export const limits = z
   .strictObject({
     bodyBytes: z

@@ -37,7 +37,6 @@ export class RegistryKeys {
   }
 }
 
-
 /** Describes each kind of registry key for `taskmesh redis`. Variable parts are in angle brackets. */
 export function registryKeyKinds(mesh: string) {
   const keys = new RegistryKeys(mesh);

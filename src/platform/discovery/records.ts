@@ -2,7 +2,6 @@
 import { z } from "zod";
 import { parseHostPort } from "../../contract/input/host-port.js";
 
-
 const MAX_LIST = 1_024;
 const shortText = z.string().min(1).max(256);
 
@@ -141,7 +140,6 @@ export function decodeNotification(message: string): Notification | undefined {
       return undefined;
   }
 }
-
 
 /** Parses an untrusted JSON record. Returns undefined if it is invalid. */
 function parseRecord<T>(schema: z.ZodType<T>, text: string): T | undefined {

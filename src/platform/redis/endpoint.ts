@@ -73,7 +73,6 @@ function hostPort(sentinel: string | HostPort): HostPort {
   return parsed;
 }
 
-
 /** The prefix of every key and channel of a mesh. The hash tag puts them all in one Redis Cluster slot. */
 export function keyPrefix(mesh: string): string {
   return `{tm:${mesh}}:`;

@@ -54,7 +54,6 @@ export function captureGrpcLog(logger: Logger): void {
   setLogger({ error: (...parts: unknown[]) => logger.warn(`gRPC: ${format(...parts)}`) });
 }
 
-
 /** Log field names, shared by all processes so that log searches can rely on them. */
 export const logField = {
   /** The component that logs: "up", "node", "gateway", "raft" or "redis". */

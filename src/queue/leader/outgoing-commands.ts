@@ -360,7 +360,6 @@ function inPart(cause: unknown): QueueError {
   });
 }
 
-
 /** A caller waiting for the index at which its command commits. */
 export interface Waiting {
   readonly resolve: (index: number) => void;

@@ -203,7 +203,6 @@ export async function isConnected(
   }
 }
 
-
 /**
  * Completes a unary call as soon as its response arrives. The status follows in a separate packet, several
  * event loop iterations later. It adds nothing, because a node responds only after doing the work.

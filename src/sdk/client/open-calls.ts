@@ -6,7 +6,6 @@ import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
 import { LAST_TRY_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-limits.js";
 import { holdTo, type Rules } from "../../rpc/calls/option-rules.js";
 
-
 /** Options for a single call. */
 export interface CallOptions {
   /** Aborts the call, which then rejects with the signal's reason. */

@@ -8,7 +8,6 @@ import { isEnd } from "../../contract/resources/task.js";
 import { AWAIT_MS, POLL_MS } from "./fixed-limits.js";
 import type { CallOptions, OpenCall } from "./open-calls.js";
 
-
 /** Waits for the result of a task. */
 export type AwaitResult<Result> = (options: CallOptions) => Promise<Result>;
 
@@ -41,7 +40,6 @@ export class TaskHandle<Result = unknown> {
     return this.#result(options);
   }
 }
-
 
 /** If the nodes do not allow a wait this long, the client polls instead. */
 const LEAST_WAIT_MS = 1_000;

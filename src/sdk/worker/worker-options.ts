@@ -12,7 +12,6 @@ import type { Proofs } from "../client/secured.js";
 import type { FallbackHandler, HandlersOf } from "./handlers.js";
 import type { SaidLine } from "./messages.js";
 
-
 const DEFAULT_STOP_GRACE_MS = 10_000;
 
 /** Receives the worker's log lines, for example to forward them to Pino or `console`. */

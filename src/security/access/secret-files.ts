@@ -96,7 +96,6 @@ function signOf(file: string): string {
   return found === undefined ? "none" : `${found.ino} ${found.size} ${found.mtimeNs}`;
 }
 
-
 /**
  * Replaces a file atomically with one that only its owner can read. A concurrent command is rejected, because
  * one of the two changes would be lost.
@@ -141,7 +140,6 @@ export function isMissing(file: string): boolean {
 export function codeOf(error: unknown): string {
   return error instanceof Error && "code" in error ? String(error.code) : String(error);
 }
-
 
 /** Thrown if tokens or keys cannot be used. The message names the file and the remedy. */
 export class AccessError extends Error {

@@ -7,7 +7,6 @@ import {
 } from "@grpc/grpc-js";
 import { isLoopback } from "../../contract/input/host-port.js";
 
-
 type ConnectorArguments = Parameters<ChannelCredentials["_createSecureConnector"]>;
 type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
 

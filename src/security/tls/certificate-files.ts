@@ -166,7 +166,6 @@ function isKeyOf(key: Buffer, file: string, certificate: X509Certificate): boole
   }
 }
 
-
 /** Thrown if certificates cannot be used. The message names the file and the remedy. */
 export class CertificateError extends Error {
   override readonly name = "CertificateError";

@@ -382,7 +382,6 @@ export class WorkerAgent {
   }
 }
 
-
 /** The connection to the current leader. */
 export interface LeaderChannel {
   keepalive(keepalive: WorkerKeepalive): void;

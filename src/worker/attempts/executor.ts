@@ -382,7 +382,6 @@ function outcomeOf(result: AttemptResult): TaskReport["outcome"] {
   }
 }
 
-
 /** Why the mesh revokes a task from this node. Only a result after a lost lease is still reported. */
 export type TakenAway = Extract<
   AbortReason,

@@ -25,7 +25,7 @@ describe("a link that is cut one way", () => {
 });
 
 describe("a leader that is cut off only from Redis", () => {
-  story("goes on leading; Redis is brought up to date when it is back", async (mesh) => {
+  story("remains leader, and updates Redis once it is reachable", async (mesh) => {
     const leader = await mesh.leader();
     const term = mesh.termOf(leader);
 
@@ -43,7 +43,7 @@ describe("a leader that is cut off only from Redis", () => {
 });
 
 describe("a follower that can reach only Redis", () => {
-  story("takes no more work, and disturbs nobody when it is back", async (mesh) => {
+  story("gets no more tasks, and causes no election when it returns", async (mesh) => {
     const leader = await mesh.leader();
     const follower = await mesh.follower();
     const term = mesh.termOf(leader);

@@ -55,7 +55,7 @@ describe("a link that delays, drops and duplicates messages", () => {
 });
 
 describe("a deposed leader that still reaches Redis and clients", () => {
-  story("acknowledges nothing, writes nothing, and what it ran counts once", async (mesh) => {
+  story("acknowledges and writes nothing, and its tasks complete once", async (mesh) => {
     const old = await mesh.leader();
     const followers = await mesh.followers();
     const tasks = await mesh.submitMany(9, { type: "stubborn", data: { ms: 1_500 } });

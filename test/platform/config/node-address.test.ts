@@ -25,17 +25,14 @@ describe("a node's advertised address", () => {
     );
   });
 
-  it.each(["0.0.0.0", "::", "0:0:0:0:0:0:0:0"])(
-    "is never a wildcard address: %s",
-    (host) => {
-      const [issue] = parse({ host }).error?.issues ?? [];
-      expect(issue?.path).toEqual(["nodes", "host"]);
-      expect(issue?.message).toContain("set nodes.advertise.host, too");
-      expect(parse({ host, advertise: { host: "n1" } }).success).toBe(true);
-      const path = ["nodes", "advertise", "host"];
-      expect(parse({ advertise: { host } }).error?.issues[0]?.path).toEqual(path);
-    },
-  );
+  it.each(["0.0.0.0", "::", "0:0:0:0:0:0:0:0"])("is never a wildcard address: %s", (host) => {
+    const [issue] = parse({ host }).error?.issues ?? [];
+    expect(issue?.path).toEqual(["nodes", "host"]);
+    expect(issue?.message).toContain("set nodes.advertise.host, too");
+    expect(parse({ host, advertise: { host: "n1" } }).success).toBe(true);
+    const path = ["nodes", "advertise", "host"];
+    expect(parse({ advertise: { host } }).error?.issues[0]?.path).toEqual(path);
+  });
 
   it.each(["[::1]", "host:80", "a b", ""])("rejects an invalid host: %s", (host) => {
     expect(parse({ host }).success).toBe(false);
@@ -61,12 +58,9 @@ describe("a node's advertised address", () => {
     expect(advertisedAddress(config, 50_051)).toBe("n7.example:31000");
   });
 
-  it.each(["../n1", "", ".n1", "n 1", "x".repeat(64)])(
-    "requires a valid node id: %s",
-    (id) => {
-      expect(parse({ id }).success).toBe(false);
-    },
-  );
+  it.each(["../n1", "", ".n1", "n 1", "x".repeat(64)])("requires a valid node id: %s", (id) => {
+    expect(parse({ id }).success).toBe(false);
+  });
 });
 
 describe("the local address", () => {

@@ -101,10 +101,13 @@ describe("a user with restricted permissions", () => {
     expect("reason" in finding && finding.reason).toMatch(reason);
   });
 
-  it.each(["%R~*", "~other:*"])("is unusable without access to the mesh's keys: %s", async (keys) => {
-    const url = await userWith("resetkeys", keys);
-    expect(await inspect(url)).toMatchObject({ kind: "unusable" });
-  });
+  it.each(["%R~*", "~other:*"])(
+    "is unusable without access to the mesh's keys: %s",
+    async (keys) => {
+      const url = await userWith("resetkeys", keys);
+      expect(await inspect(url)).toMatchObject({ kind: "unusable" });
+    },
+  );
 
   it("is not confused with a full server", async () => {
     const url = await userWith();

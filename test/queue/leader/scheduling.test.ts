@@ -31,33 +31,30 @@ describe("the scheduler", () => {
   test.each([
     ["equal nodes", [10, 10, 10]],
     ["unequal nodes", [4, 8, 16]],
-  ])(
-    "spreads a light load over %s evenly, to within 20%",
-    (_what, concurrencies) => {
-      const workers = nodes(...concurrencies);
-      const policy = new LeastLoadedPolicy();
-      const pending = new PendingSet();
-      const got = new Map<string, number>();
-      let index = 0;
-      // Light load: a few tasks at a time, which finish before the next arrive.
-      for (let round = 0; round < 600; round += 1) {
-        index += 1;
-        const count = 1 + (round % 3);
-        for (let position = 0; position < count; position += 1) {
-          pending.add(pendingTask(`${round}.${position}`, index, { position }), index);
-        }
-        for (const { nodeId, assignments } of assign(pending, workers, policy, 1_000)) {
-          got.set(nodeId, (got.get(nodeId) ?? 0) + assignments.length);
-          assignments.forEach(() => workers.occupied(nodeId, -1));
-        }
+  ])("spreads a light load over %s evenly, to within 20%", (_what, concurrencies) => {
+    const workers = nodes(...concurrencies);
+    const policy = new LeastLoadedPolicy();
+    const pending = new PendingSet();
+    const got = new Map<string, number>();
+    let index = 0;
+    // Light load: a few tasks at a time, which finish before the next arrive.
+    for (let round = 0; round < 600; round += 1) {
+      index += 1;
+      const count = 1 + (round % 3);
+      for (let position = 0; position < count; position += 1) {
+        pending.add(pendingTask(`${round}.${position}`, index, { position }), index);
       }
+      for (const { nodeId, assignments } of assign(pending, workers, policy, 1_000)) {
+        got.set(nodeId, (got.get(nodeId) ?? 0) + assignments.length);
+        assignments.forEach(() => workers.occupied(nodeId, -1));
+      }
+    }
 
-      const counts = [...got.values()];
-      expect(counts).toHaveLength(3);
-      const mean = counts.reduce((sum, count) => sum + count, 0) / counts.length;
-      for (const count of counts) expect(Math.abs(count - mean) / mean).toBeLessThanOrEqual(0.2);
-    },
-  );
+    const counts = [...got.values()];
+    expect(counts).toHaveLength(3);
+    const mean = counts.reduce((sum, count) => sum + count, 0) / counts.length;
+    for (const count of counts) expect(Math.abs(count - mean) / mean).toBeLessThanOrEqual(0.2);
+  });
 
   test("fills every slot exactly once under full load", () => {
     const workers = nodes(4, 8, 16);

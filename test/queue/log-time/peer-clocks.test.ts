@@ -33,15 +33,12 @@ describe("a peer's clock", () => {
     [20_001, 50_000],
     [NaN, 50_000],
     [1, NaN],
-  ])(
-    "ignores a reading with a round trip of %d ms and a time of %d",
-    (roundTripMs, wallMs) => {
-      const peers = new PeerClocks();
-      peers.note("n2", { wallMs, roundTripMs }, 1_000);
+  ])("ignores a reading with a round trip of %d ms and a time of %d", (roundTripMs, wallMs) => {
+    const peers = new PeerClocks();
+    peers.note("n2", { wallMs, roundTripMs }, 1_000);
 
-      expect(peers.offsetMs("n2", 1_000)).toBeUndefined();
-    },
-  );
+    expect(peers.offsetMs("n2", 1_000)).toBeUndefined();
+  });
 });
 
 describe("the median of a majority's clocks", () => {

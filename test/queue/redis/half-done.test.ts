@@ -171,26 +171,23 @@ describe("a script that fails midway", () => {
     "events",
     "queues",
     "counts:default",
-  ])(
-    "a restore replaces a key of the wrong type: %s",
-    async (name) => {
-      const one = await fresh(0);
-      for (const id of ["a", "b"]) await one.log.append(keyed(id));
-      const pieces = await snapshotOf(one);
-      await one.log.append(assign(["a"]));
-      const expected = await content(one);
-      await fresh(1);
-      await limited.log.applier.apply(one.log.entries.slice(0, 2));
+  ])("a restore replaces a key of the wrong type: %s", async (name) => {
+    const one = await fresh(0);
+    for (const id of ["a", "b"]) await one.log.append(keyed(id));
+    const pieces = await snapshotOf(one);
+    await one.log.append(assign(["a"]));
+    const expected = await content(one);
+    await fresh(1);
+    await limited.log.applier.apply(one.log.entries.slice(0, 2));
 
-      await admin.del(limited.log.keys.prefix + name);
-      await admin.rpush(limited.log.keys.prefix + name, "mine");
-      await limited.log.applier.apply(one.log.entries.slice(2)).catch(() => undefined);
+    await admin.del(limited.log.keys.prefix + name);
+    await admin.rpush(limited.log.keys.prefix + name, "mine");
+    await limited.log.applier.apply(one.log.entries.slice(2)).catch(() => undefined);
 
-      await restoreTo(2, pieces, await limited.log.applier.appliedIndex());
-      await limited.log.applier.apply(one.log.entries.slice(2));
-      expect(await content(limited)).toEqual(expected);
-    },
-  );
+    await restoreTo(2, pieces, await limited.log.applier.appliedIndex());
+    await limited.log.applier.apply(one.log.entries.slice(2));
+    expect(await content(limited)).toEqual(expected);
+  });
 
   it("a script killed before it wrote is retried without a restore", () => {
     const killed = Object.assign(

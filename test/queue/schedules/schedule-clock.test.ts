@@ -129,15 +129,18 @@ describe("the schedule clock", () => {
     // The first missed occurrence represents all that are older than a minute.
     [MisfirePolicy.ONCE, [1, ...range(60, 120)]],
     [MisfirePolicy.SKIP, range(60, 120)],
-  ])("handles missed occurrences according to the misfire policy (%s)", async (misfire, expected) => {
-    log.put({ misfire }, START + SECOND);
-    await pass(120);
+  ])(
+    "handles missed occurrences according to the misfire policy (%s)",
+    async (misfire, expected) => {
+      log.put({ misfire }, START + SECOND);
+      await pass(120);
 
-    log.elect();
-    await pass(0);
+      log.elect();
+      await pass(0);
 
-    expect(log.occurrences()).toEqual(expected);
-  });
+      expect(log.occurrences()).toEqual(expected);
+    },
+  );
 
   test("submits nothing for a paused or finished schedule", async () => {
     log.put({ name: "paused", paused: true }, undefined);

@@ -77,9 +77,12 @@ const withMeta = (more: object): Message => ({
 const textBytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 describe("a message", () => {
-  test.each(Object.entries(SOUND))("that a correct server can send is valid: %s", (_name, message) => {
-    expect(flawOf(message)).toBeUndefined();
-  });
+  test.each(Object.entries(SOUND))(
+    "that a correct server can send is valid: %s",
+    (_name, message) => {
+      expect(flawOf(message)).toBeUndefined();
+    },
+  );
 
   test.each<[string, Message]>([
     ["a term that is past all counting", { ...SOUND.vote, term: term(2 ** 52) }],

@@ -205,7 +205,7 @@ describe("only on a mesh", () => {
     const processed: string[] = [];
     app.worker(({ name }) => Promise.resolve(processed.push(name)), { stalledInterval: 100 });
     const taskOf = async (queue: string) =>
-      ((await mesh.http.expectOk("GET", `/tasks?queue=${queue}`)) as { tasks: [{ id: string }] })
+      (await mesh.http.expectOk<{ tasks: [{ id: string }] }>("GET", `/tasks?queue=${queue}`))
         .tasks[0];
 
     await mesh.http.expectOk("PATCH", `/tasks/${(await taskOf(app.name)).id}`, { delayMs: 0 });

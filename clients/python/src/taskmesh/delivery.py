@@ -1,5 +1,4 @@
-"""Tracks whether a write has left the client, so that a timeout can report whether it was accepted.
-"""
+"""Tracks whether a write has left the client, so that a timeout can report whether it was accepted."""
 
 from __future__ import annotations
 

@@ -93,8 +93,7 @@ class Suspender:
                 run.changed()
 
     def park_blocking(self, wait: OpenWait) -> Any:
-        """Other threads cannot be inspected, so only the handler's own thread suspends immediately.
-        """
+        """Other threads cannot be inspected, so only the handler's own thread suspends immediately."""
         run = self._run
         is_own = threading.current_thread() is run.thread
         if is_own and not run.is_probe and self._revisits() == 0:

@@ -196,7 +196,6 @@ function nextSteps(config: Config, plan: SurvivorPlan, recovered: Recovered): st
   ];
 }
 
-
 /**
  * Describes what a recovery would keep and lose.
  * @param mesh the name of the new mesh

@@ -143,7 +143,6 @@ function timeOf(ms: number): string | undefined {
   return ms === 0 ? undefined : new Date(ms).toISOString();
 }
 
-
 const TEXT_LENGTH = 200;
 
 /** Formats the record for display, showing where each part is stored. */

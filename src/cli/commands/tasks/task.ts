@@ -65,7 +65,6 @@ export function retryCommand(): Command {
     );
 }
 
-
 /**
  * Makes the call for `cancel` or `retry`, and prints the task's new status.
  *
