@@ -105,7 +105,7 @@ export class Progress {
       this.probeSent = true;
       return;
     }
-    invariant(this.state === "replicate", "an append was sent while a snapshot is");
+    invariant(this.state === "replicate", "an append was sent while a snapshot is in flight");
     if (bytes > 0) {
       this.inflight.add(lastIndex, bytes);
       this.next = logIndex(lastIndex + 1);

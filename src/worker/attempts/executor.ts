@@ -23,7 +23,7 @@ export const MAX_WAITING_PER_SLOT = 4;
 /**
  * Invariants:
  * - A task ID is running or waiting at most once, with its highest fence.
- * - running <= capacity.
+ * - No attempt starts while running >= capacity.
  * - A slot is free as soon as its attempt is settled or aborted, even if the handler continues.
  *
  * A task that needs a thread also waits for a free one, and other tasks may overtake it.

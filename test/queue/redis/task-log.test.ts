@@ -41,6 +41,15 @@ async function write(taskId: string, lines: readonly TaskLogLine[], fence = 0): 
 }
 
 describe("a task's log", () => {
+  it("is written although a single batch overflows the buffer", async () => {
+    await log.append([submit("a")]);
+    const lines = Array.from({ length: 1_000 }, () => line("x".repeat(5_000)));
+
+    new LogWriter(redis, log.keys).keep([{ taskId: "a", fence: 1, lines }]);
+
+    await expect.poll(async () => (await read("a")).lines.length).toBeGreaterThan(0);
+  });
+
   it("returns lines unchanged, in pages, for all attempts or one", async () => {
     await log.append([submit("a", "mark")]);
     await write("a", [line("one"), line("two"), line("three", 2)]);

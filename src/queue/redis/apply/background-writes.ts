@@ -1,4 +1,4 @@
-// Best-effort writes to Redis. They run one at a time, and a failed write is dropped.
+// Best-effort writes to Redis. Buffered writes run one at a time, and are dropped if they fail.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../../gen/mesh/v1/task_log.js";
 import { sealedLine, sealedProgress } from "../../../security/encryption/opened.js";
@@ -88,7 +88,7 @@ export class LogWriter {
     for (const { taskId, fence, lines } of all) {
       for (const each of lines) {
         const line = this.#stored(taskId, each);
-        if (this.#waitingBytes + line.length > MAX_WAITING_BYTES) return;
+        if (this.#waitingBytes + line.length > MAX_WAITING_BYTES) break;
         this.#waitingBytes += line.length;
         this.#waiting.push({ taskId, fence, line });
       }
