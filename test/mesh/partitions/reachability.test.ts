@@ -75,39 +75,6 @@ describe("a follower that is cut off only from the leader", () => {
 });
 
 describe("a fully isolated follower", () => {
-  story(
-    "returns its tasks through a peer, and is reported as indirectly reachable until it reconnects",
-    async (mesh) => {
-      const leader = await mesh.leader();
-      const { follower, its } = await busyFollower(mesh);
-      expect(await reachabilityOf(mesh, follower)).toBe("direct");
-
-      mesh.faults.cut(leader, follower);
-
-      await waitFor("it is reached through a peer", async () => {
-        return (await reachabilityOf(mesh, follower)) === "through-peers";
-      });
-      const starts = () =>
-        mesh.journal.lines().filter(({ node, event }) => node === follower && event === "started")
-          .length;
-      const before = starts();
-      for (const id of its) {
-        // The follower cannot have told the leader itself.
-        expect(await outcomesFrom(mesh, follower, id)).toEqual(["handed_back", "completed"]);
-      }
-      await mesh.submitMany(6, { type: "note" });
-      expect(starts()).toBe(before);
-      expect(mesh.leaderNow()).toBe(leader);
-
-      mesh.faults.heal();
-      await waitFor("it is reached again", async () => {
-        return (await reachabilityOf(mesh, follower)) === "direct";
-      });
-    },
-  );
-});
-
-describe("a follower that is cut off from all", () => {
   story("keeps its tasks until its lease expires, because no node can revoke it", async (mesh) => {
     const leader = await mesh.leader();
     const { follower, its } = await busyFollower(mesh);
