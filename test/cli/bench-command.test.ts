@@ -74,6 +74,10 @@ test("reports acknowledged and completed counts once all tasks have finished", a
 
   expect([code, stderr]).toEqual([0, ""]);
   expect(JSON.parse(stdout)).toMatchObject({ acknowledged: 40, refused: 0, completed: 40 });
+  expect(Object.keys(JSON.parse(stdout) as object)).toEqual([
+    ...["tasks", "clients", "batch", "acknowledged", "refused", "completed"],
+    ...["acknowledgedPerSecond", "completedPerSecond", "answerMedianMs", "answer99Ms"],
+  ]);
   expect([taken, ended]).toEqual([40, 40]);
 });
 

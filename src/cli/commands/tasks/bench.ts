@@ -83,7 +83,7 @@ async function bench(options: BenchOptions): Promise<void> {
     completed: acknowledged - failed,
     acknowledgedPerSecond: perSecond(acknowledged, acknowledgedMs),
     completedPerSecond: perSecond(acknowledged - failed, endedMs),
-    responseMedianMs: rounded(quantile(responsesMs, 0.5)),
+    answerMedianMs: rounded(quantile(responsesMs, 0.5)),
     answer99Ms: rounded(quantile(responsesMs, 0.99)),
   };
   if (options.json === true) printJson(figures);
