@@ -103,7 +103,7 @@ export class Consumer {
     }
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
     this.#intake.prefetches = this.#isAutomatic && this.#limiter === undefined;
-    const hasArrived = this.#isAutomatic && this.#limiter === undefined && this.#intake.hasTask;
+    const hasArrived = this.#intake.prefetches && this.#intake.hasTask;
     if (hasArrived) this.#openSlots();
     const attempt = hasArrived
       ? this.#intake.start()

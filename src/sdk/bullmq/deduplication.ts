@@ -10,7 +10,7 @@ import type { Draft } from "./submission.js";
 import { removeTasks } from "./task-removal.js";
 import { memberKey, type Stored } from "./variables.js";
 
-export const DEDUPLICATION = "deduplication/";
+const DEDUPLICATION = "deduplication/";
 
 /** How long the task of another producer's claim may take to appear. */
 const CLAIM_MS = 5_000;

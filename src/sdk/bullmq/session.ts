@@ -2,6 +2,7 @@
 import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations.js";
 import type { Queue } from "../../gen/mesh/v1/queue_service.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
+import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import { present } from "../../rpc/calls/responses.js";
 import { errorFrom, TaskmeshError } from "../../rpc/calls/client-errors.js";
 import { holdTo, type Rule } from "../../rpc/calls/option-rules.js";
@@ -10,6 +11,7 @@ import { newOperation } from "../../rpc/transport/operation-id.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import type { Connection } from "../client/client.js";
 import { lazyConnection, prepare, type Prepared } from "../client/connect.js";
+import { MAX_TIMEOUT_MS } from "../client/fixed-limits.js";
 import { checkPlace, type MeshPlace } from "../client/mesh-place.js";
 import { CALL_RULES } from "../client/open-calls.js";
 import { PROOF_RULES, type Proofs } from "../client/secured.js";
@@ -57,9 +59,7 @@ export class Session {
   readonly options: BackendOptions;
   readonly clock = new MeshClock();
   readonly #connection: Connection;
-  /** Calls beyond `MAX_CALLS`, oldest first. */
-  readonly #waiting = new Set<() => void>();
-  #calls = 0;
+  readonly #callSlots = new WeightedSemaphore(MAX_CALLS);
   readonly #inFlight = new Set<Promise<unknown>>();
   #users = 0;
   #isClosed = false;
@@ -115,14 +115,12 @@ export class Session {
     name: Name,
     request: RequestOf<Name>,
   ): Promise<ResponseOf<Name>> {
-    if (this.#calls < MAX_CALLS) this.#calls += 1;
-    else await new Promise<void>((resolve) => this.#waiting.add(resolve));
+    let isAdmitted = this.#callSlots.tryAcquire(1);
+    while (!isAdmitted) isAdmitted = await this.#callSlots.acquire(1, MAX_TIMEOUT_MS);
     try {
       return await this.#run(() => this.#connection.mesh.call(name, request));
     } finally {
-      const [next] = this.#waiting;
-      if (next === undefined) this.#calls -= 1;
-      else if (this.#waiting.delete(next)) next();
+      this.#callSlots.release(1);
     }
   }
 
