@@ -12,8 +12,12 @@ DEBUG = "TEST_DEBUG" in os.environ
 TIME_ZONE = "Europe/Berlin"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["taskmesh.django", "shop", "billing"]
-# This disables the loggers that the import above has created.
-LOGGING = {"version": 1, "disable_existing_loggers": True}
+# This disables the loggers that the import above has created. A test reads the reloader's.
+LOGGING = {
+    "version": 1,
+    "disable_existing_loggers": True,
+    "loggers": {"django.utils.autoreload": {"level": "INFO"}},
+}
 FIRST_MONDAY = crontab(0, 3, day_of_week="monday", day_of_month="1-7")
 
 _database = {"ENGINE": "django.db.backends.postgresql", "NAME": os.getenv("TEST_DATABASE", "shop")}

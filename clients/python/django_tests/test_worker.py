@@ -88,17 +88,24 @@ def test_debug_reloads_changed_code_even_after_an_error(start_worker: Any, tmp_p
     }
     with start_worker(config={"IMPORTS": ["edited"]}, **variables) as worker:
 
-        def edit(code: str, logged: str, times: int) -> None:
-            def has_restarted() -> bool:
+        def edit(code: str) -> None:
+            def is_reloading() -> bool:
+                if worker.log.read_text().count("changed, reloading") > reloads:
+                    return True
                 # The reloader misses changes made before it first checks the file.
-                if worker.log.read_text().count("changed, reloading") == reloads:
-                    module.write_text(source + code)
-                return worker.log.read_text().count(logged) >= times
+                module.touch()
+                return False
 
             reloads = worker.log.read_text().count("changed, reloading")
-            eventually("the worker has restarted", has_restarted)
+            # Replaced atomically, so that a restarting worker never imports an empty file.
+            draft = module.with_suffix(".draft")
+            draft.write_text(source + code)
+            draft.replace(module)
+            eventually("the worker is reloading", is_reloading)
 
         assert app.submit("edited.version").result(60) == 1
-        edit("(", "SyntaxError", 1)
-        edit("2", "takes tasks", 2)
+        edit("(")
+        worker.logs("SyntaxError")
+        edit("2")
+        worker.logs("takes tasks", 2)
         assert app.submit("edited.version").result(60) == 2
