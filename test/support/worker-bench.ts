@@ -8,10 +8,10 @@ import { WorkerAgent, type LeaderChannel } from "../../src/worker/agent/worker-a
 import { logIndex, term } from "../../src/raft/index.js";
 import type { TaskAssignment } from "../../src/worker/attempts/attempt.js";
 import { Executor } from "../../src/worker/attempts/executor.js";
-import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
+import { type HandlerPlace, NOWHERE } from "../../src/worker/attempts/handler-place.js";
 import type { HandlerContext } from "../../src/worker/attempts/handler.js";
 import { runningTask, taskDefinition, turns } from "./queue-fixtures.js";
-import { registryOf, threadPool } from "../worker/support.js";
+import { registryOf, registryOfUser, threadPool } from "../worker/support.js";
 
 export const LEASE_MS = 1_000;
 type Kind = NonNullable<CommandBatch["commands"][number]["kind"]>;
@@ -36,7 +36,10 @@ export class FakeChannel implements LeaderChannel {
   }
 }
 
-export function workerBench(options: { readonly bornAtIndex?: number } = {}) {
+/** @param options.host where the handlers run. Default: in this thread. */
+export function workerBench(
+  options: { readonly bornAtIndex?: number; readonly host?: HandlerPlace } = {},
+) {
   const machine = new QueueMachine();
   const clock = { ms: 10_000 };
   const started: TaskAssignment["taskId"][] = [];
@@ -47,6 +50,14 @@ export function workerBench(options: { readonly bornAtIndex?: number } = {}) {
   /** How long each task's handler blocks the event loop. */
   const blockMs = new Map<string, number>();
   const redis = { definitions: new Map<string, TaskDefinition>(), down: false, reads: 0 };
+  const localHandlers = registryOf({
+    process: (task, context) => {
+      started.push(task.id);
+      clock.ms += blockMs.get(task.id) ?? 0;
+      contexts.set(task.id, context);
+      return new Promise((resolve) => finish.set(task.id, resolve));
+    },
+  });
   const agent: WorkerAgent = new WorkerAgent({
     nodeId: "n1",
     leaseMs: LEASE_MS,
@@ -56,15 +67,8 @@ export function workerBench(options: { readonly bornAtIndex?: number } = {}) {
     executor: (report, _, mayStart) =>
       new Executor({
         slots: 2,
-        handlers: registryOf({
-          process: (task, context) => {
-            started.push(task.id);
-            clock.ms += blockMs.get(task.id) ?? 0;
-            contexts.set(task.id, context);
-            return new Promise((resolve) => finish.set(task.id, resolve));
-          },
-        }),
-        places: { thread: threadPool(), host: NOWHERE },
+        handlers: options.host ? registryOfUser([["process", { thread: false }]]) : localHandlers,
+        places: { thread: threadPool(), host: options.host ?? NOWHERE },
         report,
         mayStart,
       }),

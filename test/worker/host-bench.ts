@@ -21,6 +21,8 @@ export type Outcome = TaskReport["outcome"];
 export interface HostBench {
   readonly executor: Executor;
   readonly host: HostSupervisor;
+  /** The temporary folder that holds the module. */
+  readonly folder: string;
   readonly reports: TaskReport[];
   readonly lines: LogLine[];
   readonly progress: number[];
@@ -112,7 +114,7 @@ export async function hostBench(
   const blocked: HostBench["blocked"] = () =>
     vi.waitFor(() => expect(existsSync(join(folder, "blocked"))).toBe(true), { timeout: 20_000 });
   const told = { reports, lines, progress, logged };
-  return { executor, host, ...told, start, ended, outcome, running, blocked };
+  return { executor, host, folder, ...told, start, ended, outcome, running, blocked };
 }
 
 /** Returns the failure in an outcome. Throws for any other outcome. */

@@ -251,15 +251,15 @@ function createTaskWhy(
   });
 }
 
-function respondToProbe(
+async function respondToProbe(
   { description: { startedAtMs } }: NodeParts,
   { raft }: Consensus,
   agent: WorkerAgent,
   { revocation, startedAtMs: meant }: ProbeRequest,
-): ProbeResponse {
+): Promise<ProbeResponse> {
   const isMeant = meant === 0 || meant === startedAtMs;
   const obeys = isMeant && revocation !== undefined && revocation.term >= raft.softState.term;
-  const reports = obeys ? [...agent.revoked(revocation.index)] : [];
+  const reports = obeys ? [...(await agent.revoked(revocation.index))] : [];
   return { reached: true, revoked: obeys, startedAtMs, reports };
 }
 

@@ -91,7 +91,7 @@ export interface NodeServerOptions {
   /** Called with the status of each finished call. */
   readonly onCall: CallListener | undefined;
   /** Responds to the leader's liveness probe. */
-  readonly respondToProbe: (request: ProbeRequest) => ProbeResponse;
+  readonly respondToProbe: (request: ProbeRequest) => Promise<ProbeResponse>;
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Undefined if link fault injection is disabled. */
   readonly chaos: LinkControl | undefined;

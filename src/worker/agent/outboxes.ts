@@ -26,7 +26,10 @@ const MAX_RESETS = 4;
 
 export class ReportOutbox {
   readonly #send: (reports: readonly TaskReport[]) => void;
+  readonly #isAborting: (report: TaskReport) => boolean;
   readonly #reports = new PassingMap<string, TaskReport>();
+  /** Reports that wait for an abort to reach a handler, oldest first. */
+  #awaitingAbort: TaskReport[] = [];
   /** Unsent reports from this event loop iteration. A log replay ends many of them before they are sent. */
   #fresh: TaskReport[] = [];
   /** Reports that wait for room in the window, oldest first. */
@@ -41,9 +44,17 @@ export class ReportOutbox {
   #endOfTurn: NodeJS.Immediate | undefined;
   #onEmpty: (() => void) | undefined;
 
-  /** @param send sends reports to the leader if one is attached. Otherwise they are resent later. */
-  constructor(send: (reports: readonly TaskReport[]) => void) {
+  /**
+   * @param send sends reports to the leader if one is attached. Otherwise they are resent later.
+   * @param isAborting whether an abort has yet to reach the attempt's handler. If so, the report waits for
+   *   `abortDelivered`.
+   */
+  constructor(
+    send: (reports: readonly TaskReport[]) => void,
+    isAborting: (report: TaskReport) => boolean = () => false,
+  ) {
     this.#send = send;
+    this.#isAborting = isAborting;
   }
 
   /** Number of unacknowledged reports. */
@@ -82,6 +93,14 @@ export class ReportOutbox {
     else this.#endOfTurn ??= setImmediate(() => this.#sendFresh());
   }
 
+  /** Sends the reports that no longer have to wait for an abort. */
+  abortDelivered(): void {
+    if (this.#awaitingAbort.length === 0) return;
+    this.#fresh = [...this.#awaitingAbort, ...this.#fresh];
+    this.#awaitingAbort = [];
+    this.#endOfTurn ??= setImmediate(() => this.#sendFresh());
+  }
+
   #sendFresh(): void {
     clearTimeout(this.#linger);
     clearImmediate(this.#endOfTurn);
@@ -95,8 +114,13 @@ export class ReportOutbox {
   #sendWithinLimit(reports: readonly TaskReport[]): void {
     const sent: TaskReport[] = [];
     const isWindowOpen = this.#windowLength === MAX_UNACKNOWLEDGED_LENGTH;
+    // Hand-backs stay in order, because the leader reassigns their tasks in the order in which they arrive.
+    let isHandBackWaiting = this.#awaitingAbort.some(isHandBack);
     for (const report of reports) {
-      if (isWindowOpen && lengthOf(report) < LARGE_REPORT_LENGTH) sent.push(report);
+      if (this.#isAborting(report) || (isHandBackWaiting && isHandBack(report))) {
+        this.#awaitingAbort.push(report);
+        isHandBackWaiting ||= isHandBack(report);
+      } else if (isWindowOpen && lengthOf(report) < LARGE_REPORT_LENGTH) sent.push(report);
       else if (!this.#inFlight.has(report)) this.#held.add(report);
     }
     for (const report of this.#held) {
@@ -137,6 +161,7 @@ export class ReportOutbox {
 
   /** Resends all reports to a newly attached leader, which may have none of them. */
   resend(): void {
+    this.#awaitingAbort = [];
     this.#held.clear();
     this.#inFlight.clear();
     this.#inFlightLength = 0;
@@ -191,6 +216,10 @@ export function* reportMessages(
     bytes += more;
   }
   if (part.length > 0) yield part;
+}
+
+function isHandBack({ outcome }: TaskReport): boolean {
+  return outcome?.$case === "handedBack";
 }
 
 function lengthOf({ taskId, outcome }: TaskReport): number {

@@ -65,7 +65,10 @@ export class WorkerAgent {
 
   constructor(options: WorkerAgentOptions) {
     this.#options = options;
-    this.#outbox = new ReportOutbox((reports) => this.#send(reports));
+    this.#outbox = new ReportOutbox(
+      (reports) => this.#send(reports),
+      (report) => this.executor.aborts.has(report),
+    );
     this.#progress = new ProgressOutbox((progress) => this.#channel?.progress(progress));
     this.#logs = new LogOutbox((logs) => {
       this.#channel?.logs(logs);
@@ -99,6 +102,7 @@ export class WorkerAgent {
     );
     this.#wakes = new WakeSender(options.wake ?? (() => Promise.resolve()));
     this.executor.onWake(this.#wakes);
+    this.executor.aborts.onRemoved(() => this.#outbox.abortDelivered());
   }
 
   /** Starts sending keepalives, several per lease. */
@@ -197,15 +201,16 @@ export class WorkerAgent {
 
   /**
    * The leader revokes its assignments up to `index`. None of them continues or starts here, even if a lease is
-   * granted later.
+   * granted later. Resolves once the aborts have reached their handlers.
    *
    * @returns the reports of finished attempts that the log still shows as running
    */
-  revoked(index: number): readonly TaskReport[] {
+  async revoked(index: number): Promise<readonly TaskReport[]> {
     this.#options.lookForStall?.();
     this.#lease.revoke();
     this.#awaiting.doubtThrough(index);
     this.#giveUp(LEASE_REVOKED);
+    await this.executor.aborts.delivered();
     return this.#outbox.all();
   }
 

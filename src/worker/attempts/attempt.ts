@@ -2,6 +2,7 @@
 import type { HandlerFields } from "../../contract/resources/submission.js";
 import { KEY_HOLD_MS } from "../../contract/worker-protocol.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
+import type { AbortsInFlight } from "./aborts-in-flight.js";
 import type { AbortReason } from "./handler.js";
 import type { RegisteredType } from "./handler-registry.js";
 import type { LogLine } from "./log-line.js";
@@ -53,6 +54,8 @@ export interface AttemptListener {
   hosted?(host: AttemptHost, number: number): void;
   /** A host is about to call the handler. Reported only for attempts that have a timeout. */
   started?(): void;
+  /** The host has aborted the handler's signal. */
+  aborted?(): void;
   /** When the handler actually ran. Reported by hosts in which attempts wait for a slot. */
   ran?(startedAtMs: number, tookMs: number): void;
   /** 0 to 100, JSON text or both; at most every 200 ms, and once more at the end. */
@@ -75,6 +78,7 @@ export interface AttemptOwner {
     signal: AbortSignal,
   ) => Promise<MeshAnswer>;
   readonly nowMs: () => number;
+  readonly aborts: Pick<AbortsInFlight, "add" | "remove">;
   /** When the current permit to start attempts expires. */
   readonly permitUntilMs: () => number;
   /** The handler has returned, or will never be called. */
@@ -167,7 +171,11 @@ export class Attempt implements AttemptListener {
     this.#takeHeldFailure();
     if (!this.#end()) return;
     this.#hasLostLease = reason === "lease-lost";
-    this.#order.give(reason);
+    this.#stopHandler(reason);
+  }
+
+  aborted(): void {
+    this.#owner.aborts.remove(this.assignment);
   }
 
   progress(percent: number | undefined, data?: string): void {
@@ -188,7 +196,13 @@ export class Attempt implements AttemptListener {
     if (this.#hasLostLease && result.kind === "result") this.#owner.onSettled(this, result);
     else if (this.#heldFailure === undefined) this.#settle(result);
     else this.#reportHeldFailure();
+    this.#owner.aborts.remove(this.assignment);
     this.#owner.onReturned(this);
+  }
+
+  #stopHandler(reason: AbortReason): void {
+    if (this.#host !== undefined && !this.#order.isGiven) this.#owner.aborts.add(this.assignment);
+    this.#order.give(reason);
   }
 
   #timedOut(): void {
@@ -200,7 +214,7 @@ export class Attempt implements AttemptListener {
       this.#heldFailure = result;
       this.#stopTimeout = startTimeout(KEY_HOLD_MS, () => this.#reportHeldFailure());
     }
-    this.#order.give("timed-out");
+    this.#stopHandler("timed-out");
   }
 
   #reportHeldFailure(): void {

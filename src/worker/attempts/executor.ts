@@ -2,6 +2,7 @@
 // leases or leaders. Its caller decides when to abort.
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import { PassingMap } from "../../platform/collections/passing-map.js";
+import { AbortsInFlight } from "./aborts-in-flight.js";
 import { Attempt, type AttemptOwner, type AttemptTimes, type TaskAssignment } from "./attempt.js";
 import type { HandlerPlace } from "./handler-place.js";
 import type { RegisteredType, HandlerRegistry } from "./handler-registry.js";
@@ -29,6 +30,7 @@ export const MAX_WAITING_PER_SLOT = 4;
  * A task that needs a thread also waits for a free one, and other tasks may overtake it.
  */
 export class Executor {
+  readonly aborts = new AbortsInFlight();
   readonly #options: ExecutorOptions;
   readonly #maxResultBytes: number;
   readonly #nowMs: () => number;
@@ -70,6 +72,7 @@ export class Executor {
       ask: (assignment, request, signal) =>
         ask?.(assignment, request, signal) ?? Promise.resolve(NOT_ASKED_ANY_MORE),
       nowMs: this.#nowMs,
+      aborts: this.aborts,
       permitUntilMs: () => this.#permitUntilMs,
       onReturned: (attempt) => this.#aborted.delete(attempt),
       onSettled: (attempt, result) => this.#settled(attempt, result),
@@ -419,7 +422,7 @@ export interface ExecutorOptions {
     request: MeshRequest,
     signal: AbortSignal,
   ) => Promise<MeshAnswer>;
-  /** Called for each attempt that did not succeed, before it is reported. */
+  /** Called for each attempt that failed or that its place gave back, before it is reported. */
   readonly failed?: (assignment: TaskAssignment, result: FailedResult) => void;
   /** Default 1 MiB. */
   readonly maxResultBytes?: number;

@@ -1,7 +1,7 @@
 // The executing end of the host protocol, shared by the handler host, pool threads and the SDK. It takes an
 // attempt from its assignment to its report. Its owner only decides when the attempt starts.
 import { UNSTARTED } from "../../contract/worker-protocol.js";
-import type { TaskHandler } from "../attempts/handler.js";
+import type { AbortReason, TaskHandler } from "../attempts/handler.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import { OpenQuestions } from "../attempts/mesh-requests.js";
 import { type AttemptResult, failureOf, givenBack } from "../attempts/outcome.js";
@@ -78,7 +78,7 @@ export class AttemptRunner {
         break;
       case "cancel":
         if (this.waiting.get(command.number)) this.giveBack(command.number, command.reason);
-        else this.running.get(command.number)?.give(command.reason);
+        else this.#abort(command.number, command.reason);
         break;
       case "permit":
         this.#permitUntilMs = command.untilMs;
@@ -122,6 +122,13 @@ export class AttemptRunner {
     const { outbox, reportsTimes = false } = this.#options;
     const ran = reportsTimes ? { startedAtMs: own.nowMs(), tookMs: 0 } : undefined;
     outbox.add({ kind: "report", number, result: givenBack(reason), ran });
+  }
+
+  #abort(number: AttemptNumber, reason: AbortReason): void {
+    const order = this.running.get(number);
+    if (order === undefined) return;
+    order.give(reason);
+    this.#options.outbox.add({ kind: "aborted", number });
   }
 
   /** It uses `await`, because handlers may replace `Promise.prototype.then`. */

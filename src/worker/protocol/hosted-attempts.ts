@@ -86,6 +86,9 @@ export class HostedAttempts implements AttemptHost {
       case "started":
         attempt?.listener.started?.();
         break;
+      case "aborted":
+        attempt?.listener.aborted?.();
+        break;
       case "progress":
         attempt?.listener.progress(event.percent, event.data);
         break;

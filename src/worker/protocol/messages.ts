@@ -2,7 +2,7 @@
 // Messages are plain data and travel in batches. Every host supports the first group; the second is
 // for a node's handler host.
 //
-//   to host    assign, cancel           run an attempt; abort it
+//   to host    assign, cancel           run an attempt; abort it, to which the response is aborted
 //   to host    permit                   until when attempts may start; they wait without one
 //   to host    recall                   return an attempt unless it has started; the response is recalled
 //   from host  started                  the handler is about to be called, so its timeout starts
@@ -78,7 +78,7 @@ export interface HostedType {
 
 /** The attempt events that every host reports. */
 export type AttemptEvent =
-  | { readonly kind: "started"; readonly number: AttemptNumber }
+  | { readonly kind: "started" | "aborted"; readonly number: AttemptNumber }
   | {
       readonly kind: "progress";
       readonly number: AttemptNumber;

@@ -96,7 +96,7 @@ describe("a node's worker whose lease is revoked", () => {
     finish.get("b")?.(1);
     await turns();
 
-    const reports = agent.revoked(1);
+    const reports = await agent.revoked(1);
 
     expect(contexts.get("a")?.signal.aborted).toBe(true);
     expect(reports.map(({ taskId, outcome }) => `${taskId} ${outcome?.$case ?? ""}`)).toEqual([
@@ -110,7 +110,7 @@ describe("a node's worker whose lease is revoked", () => {
     agent.attached(channel);
     grant();
 
-    agent.revoked(2);
+    await agent.revoked(2);
     grant();
     apply(submit("a", "b", "c"), assign("a"));
     apply(assign("b"));

@@ -27,7 +27,7 @@ export interface LivenessServiceOptions {
   readonly meshId: string;
   readonly nodeId: string;
   /** Builds this node's own response. */
-  readonly answer: (request: ProbeRequest) => ProbeResponse;
+  readonly answer: (request: ProbeRequest) => Promise<ProbeResponse>;
   readonly addressOf: (nodeId: string) => string | undefined;
   readonly clients: ClientPool;
   readonly log: EdgeLog;

@@ -1,0 +1,135 @@
+// A worker tells the leader that an attempt is over only after the abort has reached the handler's thread.
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { STALLED } from "../../src/contract/worker-protocol.js";
+import { ABORT_DELIVERY_MS } from "../../src/worker/attempts/aborts-in-flight.js";
+import { PlaceEvents } from "../../src/worker/attempts/handler-place.js";
+import { own } from "../../src/worker/attempts/own-builtins.js";
+import { HostedAttempts } from "../../src/worker/protocol/hosted-attempts.js";
+import { turns } from "../support/queue-fixtures.js";
+import { assign, submit, workerBench } from "../support/worker-bench.js";
+import { hostBench } from "./host-bench.js";
+
+/** A host that responds only when the test makes it. */
+class SilentHost extends HostedAttempts {
+  readonly hasFree = true;
+  readonly refusal = undefined;
+  close = async () => undefined;
+}
+
+/** Replaces the delivery timeout with one that only the test can trigger. */
+function manualDeliveryTimeout() {
+  const timeouts: (() => void)[] = [];
+  const { setTimeout } = own;
+  const spy = vi.spyOn(own, "setTimeout").mockImplementation(((fire: () => void, ms: number) => {
+    if (ms !== ABORT_DELIVERY_MS) return setTimeout(fire, ms);
+    timeouts.push(fire);
+    return undefined;
+  }) as typeof setTimeout);
+  onTestFinished(() => spy.mockRestore());
+  return () => timeouts.forEach((fire) => fire());
+}
+
+async function runningInHost(...taskIds: string[]) {
+  const timeOut = manualDeliveryTimeout();
+  const host = new SilentHost(() => undefined, new PlaceEvents());
+  const { agent, channel, grant, apply } = workerBench({ host });
+  onTestFinished(() => void agent.stop(0));
+  agent.attached(channel);
+  grant();
+  apply(submit(...taskIds), ...taskIds.map((id) => assign(id)));
+  await turns();
+  const deliver = async (number: number) => {
+    host.take({ kind: "aborted", number });
+    await turns();
+  };
+  return { agent, channel, host, deliver, timeOut };
+}
+
+describe("a worker whose handlers run in a host", () => {
+  test("confirms a revocation only after every abort is delivered", async () => {
+    const { agent, deliver } = await runningInHost("a", "b");
+    const confirm = vi.fn<(reports: readonly unknown[]) => void>();
+
+    void agent.revoked(1).then(confirm);
+    await deliver(1);
+    expect(confirm).not.toHaveBeenCalled();
+
+    await deliver(2);
+    expect(confirm.mock.calls[0]?.[0]).toHaveLength(2);
+  });
+
+  test("hands tasks back only after their aborts are delivered, and in order", async () => {
+    const { agent, channel, deliver } = await runningInHost("a", "b", "waiting");
+
+    agent.stalled();
+    await deliver(2);
+    agent.attached(channel);
+    expect(channel.told).toEqual([]);
+
+    await deliver(1);
+    expect(channel.told).toEqual(["a", "b", "waiting"].map((id) => `${id} handedBack ${STALLED}`));
+  });
+
+  test("hands a task back during a drain only after its abort is delivered", async () => {
+    const { agent, channel, deliver } = await runningInHost("a");
+
+    await agent.drain(0);
+    await turns();
+    expect(channel.told).toEqual([]);
+
+    await deliver(1);
+    expect(channel.sent).toMatchObject([{ taskId: "a", outcome: { $case: "handedBack" } }]);
+  });
+
+  test("does not delay the result of another task", async () => {
+    const { agent, channel, host } = await runningInHost("a", "b");
+
+    agent.executor.abort("a", 1, "cancelled");
+    host.take({ kind: "report", number: 2, result: { kind: "result", json: "1" } });
+    await turns();
+
+    expect(channel.told).toEqual(["b result"]);
+  });
+
+  test("hands a task back after a timeout if its handler blocks the host", async () => {
+    const { agent, channel, timeOut } = await runningInHost("a");
+    agent.stalled();
+    await turns();
+
+    timeOut();
+    await turns();
+
+    expect(channel.told).toEqual([`a handedBack ${STALLED}`]);
+  });
+});
+
+const HANDLERS = `
+import { existsSync } from "node:fs";
+import { setTimeout } from "node:timers/promises";
+async function hang({ data: releaseFile }, { progress }) {
+  progress(1);
+  while (!existsSync(releaseFile)) await setTimeout(10);
+}
+export default { hang, apart: { thread: true, handler: hang } };`;
+
+test.each([
+  ["a host thread", "thread", "hang"],
+  ["a host process", "process", "hang"],
+  ["a pool thread", "thread", "apart"],
+] as const)("%s acknowledges an abort that its handler ignores", async (_, isolation, type) => {
+  manualDeliveryTimeout();
+  const bench = await hostBench(HANDLERS, { isolation });
+  const { executor } = bench;
+  const releaseFile = join(bench.folder, "release");
+  const assignment = bench.start(type, { dataJson: JSON.stringify(releaseFile) });
+  await bench.running();
+
+  executor.abort(assignment.taskId, assignment.fence, "cancelled");
+  expect(executor.aborts.has(assignment)).toBe(true);
+  await executor.aborts.delivered();
+
+  expect(executor.unreturned()).toEqual([assignment]);
+  writeFileSync(releaseFile, "");
+});
