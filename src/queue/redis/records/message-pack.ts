@@ -1,8 +1,10 @@
 // Reads and writes the MessagePack that the Lua scripts use.
+//
+// Lua has one string type for text and bytes, and Redis's cmsgpack stores both as `str`. The decoder therefore
+// returns every string as bytes, and the caller interprets them. The writer is our own, because @msgpack/msgpack
+// and msgpackr encode bytes as `bin`, which cmsgpack rejects with "Bad data format in input".
+import { Decoder } from "@msgpack/msgpack";
 import { WireWriter } from "../../../wire/writer.js";
-
-// Only the subset that the scripts write is supported. Lua has one string type for text and bytes, so strings
-// are decoded as bytes and the caller interprets them. General decoders would assume text.
 
 export type Packed = number | boolean | null | Buffer | readonly Packed[];
 
@@ -13,7 +15,11 @@ export class MalformedPacked extends Error {
 
 /** Decodes the one value in `bytes`; strings are views into it. @throws MalformedPacked */
 export function readPacked(bytes: Buffer): Packed {
-  return inBounds(() => new PackedReader(bytes).value());
+  try {
+    return decoderFor(bytes).decode(bytes) as Packed;
+  } catch (cause) {
+    throw malformed(cause);
+  }
 }
 
 /**
@@ -21,115 +27,26 @@ export function readPacked(bytes: Buffer): Packed {
  * @throws MalformedPacked
  */
 export function readPackedSequence(bytes: Buffer): readonly Packed[] {
-  return inBounds(() => {
-    const reader = new PackedReader(bytes);
-    const values: Packed[] = [];
-    while (!reader.ended) values.push(reader.value());
-    return values;
+  try {
+    return [...decoderFor(bytes).decodeMulti(bytes)] as Packed[];
+  } catch (cause) {
+    throw malformed(cause);
+  }
+}
+
+/** The decoder allocates an array at its declared length, so that length is limited to what the input can hold. */
+function decoderFor({ length }: Buffer): Decoder {
+  // The scripts write no maps or extension types.
+  return new Decoder({
+    rawStrings: true,
+    maxArrayLength: length,
+    maxMapLength: 0,
+    maxExtLength: 0,
   });
 }
 
-/** Converts the RangeError from a truncated number or excessive nesting into MalformedPacked. */
-function inBounds<T>(read: () => T): T {
-  try {
-    return read();
-  } catch (cause) {
-    if (cause instanceof RangeError) throw new MalformedPacked("a value has no end", { cause });
-    throw cause;
-  }
-}
-
-class PackedReader {
-  readonly #bytes: Buffer;
-  #at = 0;
-
-  constructor(bytes: Buffer) {
-    this.#bytes = bytes;
-  }
-
-  get ended(): boolean {
-    return this.#at >= this.#bytes.length;
-  }
-
-  value(): Packed {
-    const tag = this.#bytes.readUInt8(this.#at++);
-    if (tag < 0x80) return tag;
-    if (tag >= 0xe0) return tag - 0x100;
-    if (tag >= 0xa0 && tag < 0xc0) return this.#string(tag & 0x1f);
-    if (tag >= 0x90 && tag < 0xa0) return this.#array(tag & 0x0f);
-    return this.#sized(tag);
-  }
-
-  #sized(tag: number): Packed {
-    const bytes = this.#bytes;
-    switch (tag) {
-      case 0xc0:
-        return null;
-      case 0xc2:
-        return false;
-      case 0xc3:
-        return true;
-      case 0xc4:
-      case 0xd9:
-        return this.#string(bytes.readUInt8(this.#skip(1)));
-      case 0xc5:
-      case 0xda:
-        return this.#string(bytes.readUInt16BE(this.#skip(2)));
-      case 0xc6:
-      case 0xdb:
-        return this.#string(bytes.readUInt32BE(this.#skip(4)));
-      case 0xca:
-        return bytes.readFloatBE(this.#skip(4));
-      case 0xcb:
-        return bytes.readDoubleBE(this.#skip(8));
-      case 0xcc:
-        return bytes.readUInt8(this.#skip(1));
-      case 0xcd:
-        return bytes.readUInt16BE(this.#skip(2));
-      case 0xce:
-        return bytes.readUInt32BE(this.#skip(4));
-      case 0xcf:
-        return this.#wide(bytes.readUInt32BE(this.#skip(4)));
-      case 0xd0:
-        return bytes.readInt8(this.#skip(1));
-      case 0xd1:
-        return bytes.readInt16BE(this.#skip(2));
-      case 0xd2:
-        return bytes.readInt32BE(this.#skip(4));
-      case 0xd3:
-        return this.#wide(bytes.readInt32BE(this.#skip(4)));
-      case 0xdc:
-        return this.#array(bytes.readUInt16BE(this.#skip(2)));
-      case 0xdd:
-        return this.#array(bytes.readUInt32BE(this.#skip(4)));
-      default:
-        throw new MalformedPacked(`unexpected tag 0x${tag.toString(16)}`);
-    }
-  }
-
-  /** Reads a 64-bit integer. Lua's integers always fit a double exactly. */
-  #wide(high: number): number {
-    return high * 0x1_0000_0000 + this.#bytes.readUInt32BE(this.#skip(4));
-  }
-
-  #string(length: number): Buffer {
-    const start = this.#skip(length);
-    if (this.#at > this.#bytes.length) throw new MalformedPacked("string past the end");
-    return this.#bytes.subarray(start, this.#at);
-  }
-
-  #array(length: number): Packed[] {
-    if (length > this.#bytes.length - this.#at) throw new MalformedPacked("array past the end");
-    const values: Packed[] = [];
-    for (let i = 0; i < length; i++) values.push(this.value());
-    return values;
-  }
-
-  #skip(length: number): number {
-    const start = this.#at;
-    this.#at += length;
-    return start;
-  }
+function malformed(cause: unknown): MalformedPacked {
+  return new MalformedPacked(cause instanceof Error ? cause.message : String(cause), { cause });
 }
 
 /** The value as an array, else throws MalformedPacked. */
@@ -154,9 +71,6 @@ export function asBytes(value: Packed | undefined): Buffer {
 export function asText(value: Packed | undefined): string {
   return asBytes(value).toString("utf8");
 }
-
-// The writer emits only the subset that the scripts read. Redis's Lua does not support the binary type that
-// general encoders use for bytes.
 
 const INITIAL_BYTES = 16 * 1024;
 /** The longest value header: a tag and 8 bytes. */
