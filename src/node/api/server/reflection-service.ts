@@ -1,4 +1,8 @@
 // Server reflection, v1 and v1alpha. It lets tools such as grpcurl call a node without its .proto files.
+//
+// @grpc/reflection (1.0.4) cannot replace this. It takes its descriptors from proto-loader, which merges all files
+// of a package into one, so a request for mesh/v1/task.proto fails. It also decodes every file once per type
+// at startup, which took 0.8 s of CPU time, and its handlers would bypass the limit on request size below.
 import { ServerReflectionService as AlphaService } from "../../../gen/grpc/reflection/v1alpha/reflection.js";
 import {
   type ServerReflectionRequest,
