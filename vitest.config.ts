@@ -68,13 +68,13 @@ export default defineConfig({
   test: {
     sequence: { sequencer: SlowestFirst },
     exclude: [...configDefaults.exclude, ...(isAll ? [] : LONG)],
-    setupFiles: ["test/support/patient-waits.ts"],
+    setupFiles: ["test/support/wait-timeout.ts"],
     // For two processors: tests of meshes wait for half of their time, but start processes of their own.
     maxWorkers: 3,
     // Only a guard against hangs: CPU-bound property tests share two cores with meshes.
     testTimeout: 90_000,
     hookTimeout: 90_000,
-    // As test/support/patient-waits.ts has it for `vi.waitFor`: by itself it is a second.
+    // As test/support/wait-timeout.ts has it for `vi.waitFor`: by itself it is a second.
     expect: { poll: { timeout: 20_000 } },
     projects: [
       {

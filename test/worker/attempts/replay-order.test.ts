@@ -2,9 +2,9 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { StepStatus } from "../../src/gen/mesh/v1/steps.js";
-import type { HandlerContext, TaskHandler } from "../../src/worker/attempts/handler.js";
-import { ScriptedTask } from "./scripted-task.js";
-import { turns } from "./support.js";
+import type { HandlerContext, TaskHandler } from "../../../src/worker/attempts/handler.js";
+import { ScriptedTask } from "../scripted-task.js";
+import { turns } from "../support.js";
 
 const OPERATIONS = {
   step: (ctx, name, delay) => ctx.step(name, () => turns(delay)),

@@ -1,7 +1,7 @@
 // Tests handlers that modify or remove what their host depends on. They may fail the attempts in that host, but
 // nothing else.
 import { describe, expect, test, vi } from "vitest";
-import { failureIn, hostBench } from "./host-bench.js";
+import { failureIn, hostBench } from "../host-bench.js";
 
 const MODULE = `
 import { writeSync } from "node:fs";

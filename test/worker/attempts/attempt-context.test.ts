@@ -2,11 +2,11 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { describe, expect, test } from "vitest";
-import { AttemptContext } from "../../src/worker/attempts/attempt-context.js";
-import type { HandlerContext } from "../../src/worker/attempts/handler.js";
-import { NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-requests.js";
-import { StopOrder } from "../../src/worker/attempts/stop-order.js";
-import { assignmentOf } from "./support.js";
+import { AttemptContext } from "../../../src/worker/attempts/attempt-context.js";
+import type { HandlerContext } from "../../../src/worker/attempts/handler.js";
+import { NOT_ASKED_ANY_MORE } from "../../../src/worker/attempts/mesh-requests.js";
+import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
+import { assignmentOf } from "../support.js";
 
 describe("the context of a handler", () => {
   test.each<readonly [string, (context: HandlerContext) => HandlerContext]>([

@@ -6,7 +6,7 @@ import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js
 import { HandlerCalls, type MeshAccess } from "../../../src/worker/agent/handler-calls.js";
 import { QueueError } from "../../../src/contract/errors.js";
 import { type ChildRequest, shortDigest } from "../../../src/worker/attempts/mesh-requests.js";
-import { assignmentOf } from "../../worker/support.js";
+import { assignmentOf } from "../support.js";
 
 const NO_TASK = Task.decode(new Uint8Array());
 const notCalled = (): never => {

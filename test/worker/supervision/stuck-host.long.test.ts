@@ -6,10 +6,10 @@ import path from "node:path";
 import { Worker } from "node:worker_threads";
 import { transformWithOxc } from "vite";
 import { expect, onTestFinished, test } from "vitest";
-import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
-import { NOT_STARTED } from "../../src/worker/protocol/stuck-watch.js";
-import { waitFor } from "../support/wait-for.js";
-import { failureIn, type HostBench, hostBench } from "./host-bench.js";
+import { SharedCell } from "../../../src/worker/protocol/shared-cell.js";
+import { NOT_STARTED } from "../../../src/worker/protocol/stuck-watch.js";
+import { waitFor } from "../../support/wait-for.js";
+import { failureIn, type HostBench, hostBench } from "../host-bench.js";
 
 const MODULE = `
 import { existsSync } from "node:fs";
@@ -68,7 +68,7 @@ test("racing threads either claim or recall each attempt, never both", async () 
   const cell = new SharedCell();
   const assigned = new Int32Array(new SharedArrayBuffer(4));
   const decisions = new Int8Array(new SharedArrayBuffer(attempts + 1));
-  const source = new URL("../../src/worker/protocol/shared-cell.ts", import.meta.url);
+  const source = new URL("../../../src/worker/protocol/shared-cell.ts", import.meta.url);
   const { code } = await transformWithOxc(readFileSync(source, "utf8"), "shared-cell.ts");
   const module = `data:text/javascript,${encodeURIComponent(code)}`;
   const claimer = new Worker(

@@ -1,7 +1,7 @@
 // Tests which attempt is blamed for a host's exit, and what happens to the others.
 import { describe, expect, test } from "vitest";
-import { type HostEvidence, verdictOf } from "../../src/worker/supervision/host-verdict.js";
-import { assignmentOf } from "./support.js";
+import { type HostEvidence, verdictOf } from "../../../src/worker/supervision/host-verdict.js";
+import { assignmentOf } from "../support.js";
 
 const attempts = new Map(
   ["resize", "mail", "late"].map((type, at) => [at + 1, assignmentOf(type, { taskId: type })]),

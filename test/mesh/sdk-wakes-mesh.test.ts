@@ -2,8 +2,8 @@
 import type { Worker as Thread } from "node:worker_threads";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { createWorker } from "taskmesh/worker";
-import { startMesh, type TestMesh } from "../../support/start-mesh.js";
-import { deferred } from "../../worker/support.js";
+import { startMesh, type TestMesh } from "../support/start-mesh.js";
+import { deferred } from "../worker/support.js";
 
 let mesh: TestMesh;
 

@@ -5,12 +5,12 @@ import {
   MAX_PERMIT_MS,
   PERMIT_MS,
   UNSTARTED,
-} from "../../src/contract/worker-protocol.js";
-import { StartPermit } from "../../src/worker/agent/start-permit.js";
-import { Attempt } from "../../src/worker/attempts/attempt.js";
-import type { TaskHandler } from "../../src/worker/attempts/handler.js";
-import { hostBench } from "./host-bench.js";
-import { assignmentOf, benchWith, deferred, turns } from "./support.js";
+} from "../../../src/contract/worker-protocol.js";
+import { StartPermit } from "../../../src/worker/agent/start-permit.js";
+import { Attempt } from "../../../src/worker/attempts/attempt.js";
+import type { TaskHandler } from "../../../src/worker/attempts/handler.js";
+import { hostBench } from "../host-bench.js";
+import { assignmentOf, benchWith, deferred, turns } from "../support.js";
 
 afterEach(() => {
   vi.useRealTimers();

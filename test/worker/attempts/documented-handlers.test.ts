@@ -3,11 +3,11 @@ import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { AttemptContext } from "../../src/worker/attempts/attempt-context.js";
-import { type MeshAnswer, NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-requests.js";
-import { StopOrder } from "../../src/worker/attempts/stop-order.js";
-import { loadUserTypes } from "../../src/worker/attempts/user-module.js";
-import { assignmentOf } from "./support.js";
+import { AttemptContext } from "../../../src/worker/attempts/attempt-context.js";
+import { type MeshAnswer, NOT_ASKED_ANY_MORE } from "../../../src/worker/attempts/mesh-requests.js";
+import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
+import { loadUserTypes } from "../../../src/worker/attempts/user-module.js";
+import { assignmentOf } from "../support.js";
 
 let folder = "";
 beforeAll(async () => {
@@ -15,7 +15,7 @@ beforeAll(async () => {
 });
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
-const root = new URL("../../", import.meta.url);
+const root = new URL("../../../", import.meta.url);
 
 /** Runs a handler from the tasks.mjs that a document shows, and returns its result. */
 async function run(document: string, type: string, data: unknown): Promise<unknown> {

@@ -2,12 +2,12 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import type { Executor, ExecutorOptions } from "../../src/worker/attempts/executor.js";
-import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
-import type { LogLine } from "../../src/worker/attempts/log-line.js";
-import type { ThreadPoolOptions } from "../../src/worker/threads/thread-pool.js";
-import { loadUserTypes } from "../../src/worker/attempts/user-module.js";
-import { assignmentOf, benchWith, type Bench, registryOfUser, threadPool } from "./support.js";
+import type { Executor, ExecutorOptions } from "../../../src/worker/attempts/executor.js";
+import { NOWHERE } from "../../../src/worker/attempts/handler-place.js";
+import type { LogLine } from "../../../src/worker/attempts/log-line.js";
+import type { ThreadPoolOptions } from "../../../src/worker/threads/thread-pool.js";
+import { loadUserTypes } from "../../../src/worker/attempts/user-module.js";
+import { assignmentOf, benchWith, type Bench, registryOfUser, threadPool } from "../support.js";
 
 const MODULE = `
 import { isMainThread } from "node:worker_threads";

@@ -1,8 +1,8 @@
 // Steps, waits and middleware within one run, against a scripted mesh.
 import { describe, expect, test, vi } from "vitest";
-import type { TaskHandler, WorkerMiddleware } from "../../src/worker/attempts/handler.js";
-import { ScriptedTask } from "./scripted-task.js";
-import { turns } from "./support.js";
+import type { TaskHandler, WorkerMiddleware } from "../../../src/worker/attempts/handler.js";
+import { ScriptedTask } from "../scripted-task.js";
+import { turns } from "../support.js";
 
 describe("a suspension", () => {
   test("skips catch blocks, lets parallel steps commit and names every open wait", async () => {

@@ -1,12 +1,12 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
 
-import { NonRetryableError } from "../../src/worker/attempts/handler.js";
+import { NonRetryableError } from "../../../src/worker/attempts/handler.js";
 import {
   MAX_ERROR_MESSAGE_LENGTH,
   MAX_ERROR_STACK_LENGTH,
-} from "../../src/worker/attempts/outcome.js";
-import { own } from "../../src/worker/attempts/own-builtins.js";
-import { assignmentOf, benchWith, turns } from "./support.js";
+} from "../../../src/worker/attempts/outcome.js";
+import { own } from "../../../src/worker/attempts/own-builtins.js";
+import { assignmentOf, benchWith, turns } from "../support.js";
 
 afterEach(() => void vi.restoreAllMocks());
 

@@ -4,9 +4,9 @@ import type {
   HandlerContext,
   TaskHandler,
   WorkerMiddleware,
-} from "../../src/worker/attempts/handler.js";
-import { ScriptedTask } from "./scripted-task.js";
-import { turns } from "./support.js";
+} from "../../../src/worker/attempts/handler.js";
+import { ScriptedTask } from "../scripted-task.js";
+import { turns } from "../support.js";
 
 const RACES: [string, (ctx: HandlerContext) => Promise<unknown>][] = [
   ["race", (ctx) => Promise.race([ctx.waitForEvent("a"), ctx.waitForEvent("b")])],

@@ -2,14 +2,14 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { STALLED } from "../../src/contract/worker-protocol.js";
-import { ABORT_DELIVERY_MS } from "../../src/worker/attempts/aborts-in-flight.js";
-import { PlaceEvents } from "../../src/worker/attempts/handler-place.js";
-import { own } from "../../src/worker/attempts/own-builtins.js";
-import { HostedAttempts } from "../../src/worker/protocol/hosted-attempts.js";
-import { turns } from "../support/queue-fixtures.js";
-import { assign, submit, workerBench } from "../support/worker-bench.js";
-import { hostBench } from "./host-bench.js";
+import { STALLED } from "../../../src/contract/worker-protocol.js";
+import { ABORT_DELIVERY_MS } from "../../../src/worker/attempts/aborts-in-flight.js";
+import { PlaceEvents } from "../../../src/worker/attempts/handler-place.js";
+import { own } from "../../../src/worker/attempts/own-builtins.js";
+import { HostedAttempts } from "../../../src/worker/protocol/hosted-attempts.js";
+import { turns } from "../../support/queue-fixtures.js";
+import { assign, submit, workerBench } from "../../support/worker-bench.js";
+import { hostBench } from "../host-bench.js";
 
 /** A host that responds only when the test makes it. */
 class SilentHost extends HostedAttempts {

@@ -1,16 +1,16 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
 
-import { AttemptAborted } from "../../src/worker/attempts/handler.js";
-import { MAX_WAITING_PER_SLOT } from "../../src/worker/attempts/executor.js";
-import { own } from "../../src/worker/attempts/own-builtins.js";
+import { AttemptAborted } from "../../../src/worker/attempts/handler.js";
+import { MAX_WAITING_PER_SLOT } from "../../../src/worker/attempts/executor.js";
+import { own } from "../../../src/worker/attempts/own-builtins.js";
 import {
   LineAllowance,
   LINES_AT_ONCE,
   LINES_PER_SECOND,
   type LogLine,
   MAX_LINE_LENGTH,
-} from "../../src/worker/attempts/log-line.js";
-import { assignmentOf, benchWith, deferred, turns } from "./support.js";
+} from "../../../src/worker/attempts/log-line.js";
+import { assignmentOf, benchWith, deferred, turns } from "../support.js";
 
 const never = (): Promise<never> => new Promise<never>(() => undefined);
 

@@ -5,8 +5,8 @@ import {
   failureOf,
   MAX_WRAPPED_ERRORS,
   MAX_WRAPPED_MESSAGE_LENGTH,
-} from "../../src/worker/attempts/outcome.js";
-import { restoreError, serializeError } from "../../src/worker/attempts/step-errors.js";
+} from "../../../src/worker/attempts/outcome.js";
+import { restoreError, serializeError } from "../../../src/worker/attempts/step-errors.js";
 
 const { CAUSE, MEMBER } = ErrorRelation;
 

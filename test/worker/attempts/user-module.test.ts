@@ -4,9 +4,9 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { UserModuleError } from "../../src/worker/attempts/errors.js";
-import { loadUserTypes } from "../../src/worker/attempts/user-module.js";
-import { registryOfUser } from "./support.js";
+import { UserModuleError } from "../../../src/worker/attempts/errors.js";
+import { loadUserTypes } from "../../../src/worker/attempts/user-module.js";
+import { registryOfUser } from "../support.js";
 
 let folder = "";
 let written = 0;

@@ -1,8 +1,8 @@
 // A step's error is replayed if the handler recovered from it, and retried if it failed the attempt.
 import { expect, test, vi } from "vitest";
-import type { TaskHandler } from "../../src/worker/attempts/handler.js";
-import { ScriptedTask } from "./scripted-task.js";
-import { turns } from "./support.js";
+import type { TaskHandler } from "../../../src/worker/attempts/handler.js";
+import { ScriptedTask } from "../scripted-task.js";
+import { turns } from "../support.js";
 
 class Declined extends Error {
   readonly code = "declined";

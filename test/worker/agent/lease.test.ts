@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
-import { MAX_OUTSTANDING_KEEPALIVES, WorkerLease } from "../../src/worker/agent/lease.js";
+import { MAX_OUTSTANDING_KEEPALIVES, WorkerLease } from "../../../src/worker/agent/lease.js";
 
 describe("WorkerLease", () => {
   test("is not held before the first grant", () => {

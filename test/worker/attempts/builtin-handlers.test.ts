@@ -1,13 +1,13 @@
 import { describe, expect, test } from "vitest";
-import { fakeContext } from "../../src/sdk/worker/fake-context.js";
+import { fakeContext } from "../../../src/sdk/worker/fake-context.js";
 
-import { BUILTIN_TYPES } from "../../src/worker/attempts/builtin-handlers.js";
+import { BUILTIN_TYPES } from "../../../src/worker/attempts/builtin-handlers.js";
 import {
   AttemptAborted,
   NonRetryableError,
   RetryAfterError,
-} from "../../src/worker/attempts/handler.js";
-import { silentLog } from "./support.js";
+} from "../../../src/worker/attempts/handler.js";
+import { silentLog } from "../support.js";
 
 async function runBuiltin(
   type: string,
