@@ -74,6 +74,19 @@ test("an incomplete request times out, even if it is small", async () => {
   expect(await submit(url)).toBe(201);
 });
 
+test("a malformed request does not write an error into a response in progress", async () => {
+  const socket = await connection(await listening({}));
+  let received = "";
+  socket.on("data", (data: Buffer) => (received += data.toString()));
+  socket.write("GET /events HTTP/1.1\r\nhost: x\r\n\r\n");
+  await vi.waitFor(() => expect(received).toMatch(/^HTTP\/1.1 200 /));
+
+  socket.write("\0\r\n\r\n");
+  await once(socket, "close");
+
+  expect(received).not.toContain("malformed_request");
+});
+
 test("a slow client can read all of a large response", async () => {
   const url = await listening({});
   const socket = await batchUnread(url);

@@ -1,5 +1,5 @@
 // Converts any error to a problem. The details of unknown errors are hidden.
-import { STATUS_CODES } from "node:http";
+import { type ServerResponse, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
@@ -91,8 +91,7 @@ function tooLarge(bodyLimit: number | undefined): string {
 
 /** For Fastify's `clientErrorHandler`. */
 export function respondToClientError(error: { readonly code?: string }, socket: Socket): void {
-  // Send nothing if the client has disconnected or the socket is no longer writable.
-  if (error.code === "ECONNRESET" || socket.destroyed || !socket.writable) {
+  if (error.code === "ECONNRESET" || !socket.writable || isResponding(socket)) {
     socket.destroy();
     return;
   }
@@ -105,6 +104,11 @@ export function respondToClientError(error: { readonly code?: string }, socket: 
     "Connection: close",
   ];
   socket.end(`${head.join("\r\n")}\r\n\r\n${body}`);
+}
+
+/** Whether a response has begun, which another one would corrupt. Node has no public API for this. */
+function isResponding(socket: Socket): boolean {
+  return (socket as { _httpMessage?: ServerResponse })._httpMessage?.headersSent === true;
 }
 
 function problemOf(code: string | undefined): HttpProblem {
