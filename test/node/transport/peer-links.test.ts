@@ -1,7 +1,7 @@
 // Tests Raft links over real connections, including failure detection and when a peer is declared gone.
 import dns from "node:dns";
 import { createServer, type Server as TcpServer } from "node:net";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { createRaftService } from "../../../src/node/api/peers/raft-service.js";
 import { createGrpcServer, type GrpcServer } from "../../../src/node/api/server/server.js";
 import { RaftServiceService } from "../../../src/gen/raft/v1/raft.js";
@@ -152,9 +152,24 @@ test("a partition does not declare the peer gone, and messages arrive once it he
     table.set({ ...noImpairment(from, to), cut: true });
   }
   links.send([message]);
+  // A later message on a link that first has to connect would not overtake it without the cut.
+  const other = nodeId("other");
+  const uncut = new PeerLinks({
+    meshId: MESH,
+    self: { nodeId: other, address: "127.0.0.1:1", incarnation: 0 },
+    addressOf: () => peer.address,
+    onUnreachable: () => undefined,
+    onGone: () => undefined,
+    credentials: new OwnLinks(table, other).credentials("messages", () => PEER),
+  });
+  onTestFinished(() => uncut.close());
+  uncut.send([{ ...message, from: other }]);
+  await waitFor("the other link has delivered", () => heard.length > 1);
+  expect(heard.map(({ from }) => from)).toEqual([SELF, other]);
+
   table.heal();
 
-  await waitFor("what was sent arrives", () => heard.length === 2);
+  await waitFor("the delayed message arrives", () => heard.length === 3);
   expect({ gone, unreachable }).toEqual({ gone: 0, unreachable: 0 });
 });
 
