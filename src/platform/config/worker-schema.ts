@@ -78,7 +78,7 @@ export const worker = z
       .boolean()
       .default(true)
       .describe(
-        "Release the tasks of a worker about a second after all its connections close. If false, they " +
+        "Release the tasks of a worker soon after all its connections close. If false, they " +
           "wait until its lease expires.",
       ),
     prefetch: z

@@ -15,7 +15,7 @@ import { hostBench } from "../host-bench.js";
 class SilentHost extends HostedAttempts {
   readonly hasFree = true;
   readonly refusal = undefined;
-  close = async () => undefined;
+  close = () => Promise.resolve();
 }
 
 /** Replaces the delivery timeout with one that only the test can trigger. */
