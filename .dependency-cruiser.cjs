@@ -17,7 +17,7 @@ const LAYERS = {
     ["platform"],
     ["contract", "raft"],
     ["gen"],
-    ["wire"],
+    ["lock", "wire"],
   ],
   "src/node": [
     ["assembly"],

@@ -4,7 +4,7 @@ import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { startTimeOf } from "../../src/bootstrap/process-lock.mjs";
+import { startTimeOf } from "../../src/lock/holder.mjs";
 
 export const packageRoot = fileURLToPath(new URL("../..", import.meta.url));
 export const cliEntry = path.join(packageRoot, "dist/cli/child.js");

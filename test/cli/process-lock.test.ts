@@ -2,17 +2,12 @@
 // process dies.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import {
-  describeHolder,
-  isAlive,
-  startTimeOf,
-  tryLock,
-  waitForLock,
-} from "../../src/bootstrap/process-lock.mjs";
+import { describeHolder, tryLock, waitForLock } from "../../src/bootstrap/process-lock.mjs";
+import { isAlive, ownHolder, startTimeOf } from "../../src/lock/holder.mjs";
 
 const module = new URL("../../src/bootstrap/process-lock.mjs", import.meta.url).href;
 let folder: string;
@@ -50,6 +45,24 @@ describe("a process lock", () => {
     expect(third.kind).toBe("taken");
     if (third.kind === "taken") third.lock.release();
     expect(readdirSync(folder).filter((name) => name.endsWith(".lock"))).toEqual([]);
+  });
+
+  test("reads and writes the files of released versions", async () => {
+    const { pid, startTime, bootId, pidNamespace, host } = ownHolder(false);
+    const place = bootId === "" ? host : `${bootId} ${pidNamespace}`;
+    const released = { pid, startedAt: startTime, place, host };
+    const file = path.join(folder, `up.${pid}-0123456789ab.lock`);
+    writeFileSync(file, JSON.stringify({ ...released, hasKernelLock: false }));
+    expect(await tryLock(folder, "up")).toMatchObject({ kind: "held", by: { pid } });
+    rmSync(file);
+
+    const lock = await waitForLock(folder, "up", () => undefined);
+
+    const [own = "", kernel] = readdirSync(folder).sort();
+    expect(own).toMatch(new RegExp(`^up\\.${pid}-[0-9a-f]{12}\\.lock$`));
+    expect(kernel).toBe("up.kernel-lock");
+    expect(JSON.parse(readFileSync(path.join(folder, own), "utf8"))).toMatchObject(released);
+    lock.release();
   });
 
   test("is independent of a lock with another name", async () => {

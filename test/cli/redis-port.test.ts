@@ -5,7 +5,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { startTimeOf } from "../../src/bootstrap/process-lock.mjs";
+import { startTimeOf } from "../../src/lock/holder.mjs";
 import { writeRedisInfo } from "../../src/cli/launcher/redis/redis-info.js";
 import { redisPort } from "../../src/cli/launcher/redis/redis-port.js";
 import { freePort } from "../support/redis-server.js";

@@ -150,9 +150,9 @@ describe("taskmesh worker", () => {
 
 describe("a package without a build", () => {
   function runScript(name: string, env: NodeJS.ProcessEnv): Promise<Ended> {
-    cpSync(path.join(packageRoot, "src/bootstrap"), path.join(home, "src/bootstrap"), {
-      recursive: true,
-    });
+    for (const folder of ["src/bootstrap", "src/lock"]) {
+      cpSync(path.join(packageRoot, folder), path.join(home, folder), { recursive: true });
+    }
     return ended(spawn(process.execPath, [path.join(home, "src/bootstrap", name)], { env }));
   }
 

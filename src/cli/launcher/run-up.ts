@@ -1,13 +1,8 @@
 // Implements `taskmesh up`, which runs a whole mesh on this machine until it is stopped.
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import {
-  describeHolder,
-  type Lock,
-  tryLock,
-  isAlive,
-  startTimeOf,
-} from "../../bootstrap/process-lock.mjs";
+import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock.mjs";
+import { isAlive, startTimeOf } from "../../lock/holder.mjs";
 import type { Override } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
 import { placeOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";

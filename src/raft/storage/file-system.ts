@@ -1,15 +1,11 @@
 // The file system operations that storage uses, behind an interface so that tests can inject failures.
-import { existsSync, readSync, writeSync } from "node:fs";
-import { type FileHandle, mkdir, open, readdir, rename, unlink, utimes } from "node:fs/promises";
-import { createRequire } from "node:module";
+import { readSync, writeSync } from "node:fs";
+import { type FileHandle, mkdir, open, readdir, rename, unlink } from "node:fs/promises";
 import path from "node:path";
 import { errorCode } from "./errors.js";
 
-/**
- * "create" truncates an existing file, "edit" requires one, and "keep" creates the file only if it is missing.
- * All modes allow reading.
- */
-export type OpenMode = "read" | "edit" | "create" | "keep";
+/** "create" truncates an existing file, and "edit" requires one. All modes allow reading. */
+export type OpenMode = "read" | "edit" | "create";
 
 export interface OpenFile {
   /** The size when the file was opened. */
@@ -22,8 +18,6 @@ export interface OpenFile {
   /** Fills `into`, unless the file ends first. Returns the number of bytes read. */
   read(into: Uint8Array, position: number): Promise<number>;
   readSync(into: Uint8Array, position: number): number;
-  /** Tries to take the kernel's lock, which is held until the file is closed. Requires mode "keep". */
-  tryLock(): KernelLock;
   close(): Promise<void>;
 }
 
@@ -37,18 +31,9 @@ export interface FileSystem {
   createFolder(dir: string): Promise<void>;
   /** Resolves when the directory's creations, renames and removals are durable. */
   syncFolder(dir: string): Promise<void>;
-  /** Whether the file exists, according to this machine's cache. Takes a few microseconds. */
-  exists(file: string): boolean;
-  /** Updates the modification time. Rejects with ENOENT or ESTALE if any host has removed the file. */
-  touch(file: string): Promise<void>;
-  /** The modification time, including updates from other hosts. Undefined if the file is gone. */
-  changedAtMs(file: string): Promise<number | undefined>;
 }
 
-const FLAGS = { read: "r", edit: "r+", create: "w+", keep: "a+" } as const satisfies Record<
-  OpenMode,
-  string
->;
+const FLAGS = { read: "r", edit: "r+", create: "w+" } as const satisfies Record<OpenMode, string>;
 
 export const nodeFileSystem: FileSystem = {
   open: async (file, mode) => {
@@ -75,32 +60,7 @@ export const nodeFileSystem: FileSystem = {
     await syncFolder(parent);
   },
   syncFolder,
-  exists: existsSync,
-  touch: (file) => {
-    const now = new Date();
-    return utimes(file, now, now);
-  },
-  changedAtMs: async (file) => {
-    try {
-      // Open the file each time, because a network file system serves a stat by name from its cache.
-      const handle = await open(file, "r");
-      try {
-        return (await handle.stat()).mtimeMs;
-      } finally {
-        await handle.close();
-      }
-    } catch (error) {
-      if (isGone(error)) return undefined;
-      throw error;
-    }
-  },
 };
-
-/** Whether the error means that the file does not exist. */
-export function isGone(error: unknown): boolean {
-  const code = errorCode(error);
-  return code === "ENOENT" || code === "ESTALE";
-}
 
 /**
  * Writes up to this size are synchronous. They reach the page cache within tens of microseconds, which is
@@ -168,10 +128,6 @@ class NodeFile implements OpenFile {
     return done;
   }
 
-  tryLock(): KernelLock {
-    return tryKernelLock(this.#handle.fd);
-  }
-
   close(): Promise<void> {
     return this.#handle.close();
   }
@@ -192,39 +148,5 @@ export async function removeIfPresent(files: FileSystem, file: string): Promise<
     await files.remove(file);
   } catch (error) {
     if (errorCode(error) !== "ENOENT") throw error;
-  }
-}
-
-// Kernel file locks are visible to every process and container on the machine, and are released when the holder
-// exits. They come from fs-native-extensions, if available: open file description locks on Linux, flock on
-// macOS and LockFileEx on Windows.
-
-/** "unsupported": the platform or the file system has no such lock. */
-export type KernelLock = "taken" | "held" | "unsupported";
-
-type TryLock = (fd: number) => boolean;
-
-let native: TryLock | "none" | undefined;
-
-/** Tries to lock the file without waiting. The lock is held until the file is closed. */
-function tryKernelLock(fd: number): KernelLock {
-  native ??= load();
-  if (native === "none") return "unsupported";
-  try {
-    return native(fd) ? "taken" : "held";
-  } catch (error) {
-    // ENOLCK, ENOTSUP, ENOSYS and similar: the file system does not support locks.
-    if (errorCode(error) === undefined) throw error;
-    return "unsupported";
-  }
-}
-
-function load(): TryLock | "none" {
-  try {
-    const require = createRequire(import.meta.url);
-    return (require("fs-native-extensions") as { readonly tryLock: TryLock }).tryLock;
-  } catch {
-    // No binary for this platform, such as Linux with musl.
-    return "none";
   }
 }

@@ -20,6 +20,8 @@ export interface RaftStorageOptions {
   readonly cacheBytes?: number;
   /** Default: the real file system. */
   readonly files?: FileSystem;
+  /** Default true. Tests set it to false to simulate a volume without kernel locks. */
+  readonly useKernelLock?: boolean;
   /** Called with the duration and size of each log sync. */
   readonly onSync?: SyncListener | undefined;
 }
@@ -43,7 +45,7 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
   let snapshots: SnapshotStore | undefined;
   try {
     await files.createFolder(dir);
-    lock = await lockFolder(files, dir);
+    lock = await lockFolder(dir, options.useKernelLock);
     const locked = lockedFiles(files, lock);
     const timed = onSync === undefined ? locked : timedFiles(locked, onSync);
     const foundation = { dir, files: timed, segmentBytes, cacheBytes };
@@ -54,7 +56,7 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
     return new RaftStorage(foundation, lock, snapshots, contents);
   } catch (error) {
     await snapshots?.close();
-    await lock?.release().catch(() => undefined);
+    lock?.abandon();
     throw errorCode(error) === undefined ? error : new StorageFailure(dir, error);
   }
 }
@@ -90,22 +92,18 @@ function lockedFiles(files: FileSystem, lock: FolderLock): FileSystem {
     truncate: (sizeBytes) => held(() => file.truncate(sizeBytes)),
     read: (into, position) => file.read(into, position),
     readSync: (into, position) => file.readSync(into, position),
-    tryLock: () => file.tryLock(),
     close: () => file.close(),
   });
   return {
     open: async (file, mode) => {
       const open = (): Promise<OpenFile> => files.open(file, mode);
-      return lockedFile(await (mode === "create" || mode === "keep" ? held(open) : open()));
+      return lockedFile(await (mode === "create" ? held(open) : open()));
     },
     rename: (from, to) => held(() => files.rename(from, to)),
     remove: (file) => held(() => files.remove(file)),
     createFolder: (dir) => held(() => files.createFolder(dir)),
     syncFolder: (dir) => held(() => files.syncFolder(dir)),
     list: (dir) => files.list(dir),
-    exists: (file) => files.exists(file),
-    touch: (file) => held(() => files.touch(file)),
-    changedAtMs: (file) => files.changedAtMs(file),
   };
 }
 
@@ -143,7 +141,6 @@ function timedFile(file: OpenFile, onSync: SyncListener): OpenFile {
     truncate: (sizeBytes) => file.truncate(sizeBytes),
     read: (into, position) => file.read(into, position),
     readSync: (into, position) => file.readSync(into, position),
-    tryLock: () => file.tryLock(),
     close: () => file.close(),
   };
 }

@@ -254,7 +254,7 @@ export class RaftStorage implements DurableLog {
       await this.#contents?.log.close();
       await this.#snapshots.close();
     } finally {
-      await this.#lock.release();
+      this.#lock.release();
     }
   }
 

@@ -82,6 +82,6 @@ function sparseFile(emptyBytes: number, bytes: Buffer): OpenFile {
     readSync,
     read: (into, position) => Promise.resolve(readSync(into, position)),
     close: () => Promise.resolve(),
-    ...{ write: refuse, sync: refuse, truncate: refuse, tryLock: refuse },
+    ...{ write: refuse, sync: refuse, truncate: refuse },
   };
 }

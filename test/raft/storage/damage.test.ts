@@ -14,7 +14,7 @@ import {
   StorageClosed,
   StorageFailure,
 } from "../../../src/raft/index.js";
-import { ownHolder } from "../../../src/raft/storage/folder-lock.js";
+import { ownHolder } from "../../../src/lock/holder.mjs";
 import {
   allEntries,
   chunksOf,

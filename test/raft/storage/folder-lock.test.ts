@@ -2,18 +2,13 @@
 // the holder is frozen for longer than the lock timeout.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { readdir, readFile, rm, utimes, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import {
-  DataFolderLocked,
-  DataFolderLost,
-  type FileSystem,
-  openRaftStorage,
-} from "../../../src/raft/index.js";
+import { DataFolderLocked, DataFolderLost, openRaftStorage } from "../../../src/raft/index.js";
 import { nodeFileSystem } from "../../../src/raft/storage/index.js";
-import { ownHolder } from "../../../src/raft/storage/folder-lock.js";
+import { ownHolder } from "../../../src/lock/holder.mjs";
 import { buildCli, packageRoot } from "../../cli/built-cli.js";
 import { contents, entries, newFolder, openNew, withStorage, write } from "./support.js";
 
@@ -22,13 +17,9 @@ const unshare = ["--pid", "--fork", "--kill-child", "--mount-proc"];
 const mayUnshare = spawnSync("unshare", [...unshare, "true"]).status === 0;
 
 /** Simulates a volume whose locks are not visible to other hosts. */
-const withoutKernelLock: FileSystem = {
-  ...nodeFileSystem,
-  open: async (file, mode) => {
-    const opened = await nodeFileSystem.open(file, mode);
-    return Object.assign(opened, { tryLock: () => "unsupported" as const });
-  },
-};
+const withoutKernelLock = { useKernelLock: false };
+
+const touch = (file: string) => utimes(file, new Date(), new Date());
 
 /** Writes the lock file of a process on another host. */
 async function lockOfAnotherHost(dir: string): Promise<string> {
@@ -56,11 +47,9 @@ class Opener {
   static start(dir: string, how: { wrapper?: readonly string[]; kernelLock?: boolean }): Opener {
     const module = new URL("dist/raft/storage/index.js", `file://${packageRoot}`).href;
     const script = `
-      const { nodeFileSystem, openRaftStorage } = await import(${JSON.stringify(module)});
-      const files = ${how.kernelLock !== false} ? nodeFileSystem : { ...nodeFileSystem,
-        open: async (file, mode) => Object.assign(await nodeFileSystem.open(file, mode),
-          { tryLock: () => "unsupported" }) };
-      const storage = await openRaftStorage({ dir: ${JSON.stringify(dir)}, files })
+      const { openRaftStorage } = await import(${JSON.stringify(module)});
+      const useKernelLock = ${how.kernelLock !== false};
+      const storage = await openRaftStorage({ dir: ${JSON.stringify(dir)}, useKernelLock })
         .catch((error) => { console.log(error.name + ": " + error.message); process.exit(1); });
       console.log("open");
       process.stdin.on("data", () => {
@@ -90,7 +79,7 @@ describe("a data folder", () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
     const file = await lockOfAnotherHost(dir);
-    const renewal = setInterval(() => void nodeFileSystem.touch(file), RENEW_MS);
+    const renewal = setInterval(() => void touch(file), RENEW_MS);
     onTestFinished(() => clearInterval(renewal));
 
     const refused: unknown = await openRaftStorage({ dir }).catch((error: unknown) => error);
@@ -139,15 +128,42 @@ describe("a data folder", () => {
     await storage.close();
   });
 
+  test("has lock files in the format that released nodes read", async () => {
+    const dir = await newFolder();
+    const storage = await openNew(dir);
+    const file = await ownLockFile(dir);
+
+    expect(await readdir(dir)).toContain("lock");
+    expect(path.basename(file)).toMatch(new RegExp(`^lock-${process.pid}-[0-9a-f]{16}$`));
+    expect(Object.keys(JSON.parse(await readFile(file, "utf8")) as object)).toEqual([
+      "pid",
+      "startTime",
+      "bootId",
+      "pidNamespace",
+      "host",
+      "hasKernelLock",
+    ]);
+    await storage.close();
+  });
+
+  test("stays locked by a running process that recorded no start time", async () => {
+    const dir = await newFolder();
+    await openNew(dir).then((storage) => storage.close());
+    const holder = { ...ownHolder(false), startTime: "" };
+    await writeFile(path.join(dir, `lock-${process.pid}-0123456789abcdef`), JSON.stringify(holder));
+
+    await expect(openRaftStorage({ dir })).rejects.toBeInstanceOf(DataFolderLocked);
+  });
+
   test("is exclusive even without kernel locks", async () => {
     const dir = await newFolder();
-    const storage = await openNew(dir, { files: withoutKernelLock });
+    const storage = await openNew(dir, withoutKernelLock);
 
-    await expect(openRaftStorage({ dir, files: withoutKernelLock })).rejects.toBeInstanceOf(
+    await expect(openRaftStorage({ dir, ...withoutKernelLock })).rejects.toBeInstanceOf(
       DataFolderLocked,
     );
     await storage.close();
-    await withStorage(dir, () => undefined, { files: withoutKernelLock });
+    await withStorage(dir, () => undefined, withoutKernelLock);
   });
 });
 
@@ -163,7 +179,7 @@ describe("a process", () => {
     const holder = JSON.parse(await readFile(lock, "utf8")) as object;
     await writeFile(lock, JSON.stringify({ ...holder, bootId: "another" }));
     frozen.child.kill("SIGSTOP");
-    const next = await openRaftStorage({ dir, files: withoutKernelLock });
+    const next = await openRaftStorage({ dir, ...withoutKernelLock });
     await next.write([write({ entries: entries(1, 2) })]);
     const written = contents(next);
 
@@ -186,7 +202,7 @@ describe("a process", () => {
     await killed.kill();
 
     // Keeps renewing the lock, so that the takeover cannot rely on its expiry.
-    const renewal = setInterval(() => void nodeFileSystem.touch(lock).catch(() => undefined), 50);
+    const renewal = setInterval(() => void touch(lock).catch(() => undefined), 50);
     onTestFinished(() => clearInterval(renewal));
     await withStorage(dir, ({ identity }) => expect(identity?.serverId).toBe("a"));
   });
@@ -205,7 +221,7 @@ describe("a process", () => {
       expect(await second.says()).toMatch(/^DataFolderLocked: .* in another container: stop/);
       await expect(openRaftStorage({ dir })).rejects.toThrow("in another container");
       await first.kill();
-      const renewal = setInterval(() => void nodeFileSystem.touch(lock).catch(() => undefined), 50);
+      const renewal = setInterval(() => void touch(lock).catch(() => undefined), 50);
       onTestFinished(() => clearInterval(renewal));
       // The process in the container exits shortly after `unshare` does.
       let said = "DataFolderLocked";

@@ -86,18 +86,6 @@ export class LossyDisk implements FileSystem {
     this.#names = [];
   }
 
-  exists(file: string): boolean {
-    return nodeFileSystem.exists(file);
-  }
-
-  touch(file: string): Promise<void> {
-    return nodeFileSystem.touch(file);
-  }
-
-  changedAtMs(file: string): Promise<number | undefined> {
-    return nodeFileSystem.changedAtMs(file);
-  }
-
   /** Returns a copy of the folder as a power loss would leave it. */
   async afterPowerLoss(dir: string, random: () => number): Promise<string> {
     const copy = await crashCopy(dir);
@@ -167,10 +155,6 @@ class LossyFile implements OpenFile {
 
   readSync(into: Uint8Array, position: number): number {
     return this.#file.readSync(into, position);
-  }
-
-  tryLock() {
-    return this.#file.tryLock();
   }
 
   close(): Promise<void> {

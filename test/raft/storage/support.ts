@@ -166,7 +166,6 @@ export function watchedFileSystem(before: (step: Step, file: string) => void): F
     truncate: (size) => asked("truncate", name, () => file.truncate(size)),
     read: (into, position) => file.read(into, position),
     readSync: (into, position) => file.readSync(into, position),
-    tryLock: () => file.tryLock(),
     close: () => file.close(),
   });
   return {

@@ -2,7 +2,7 @@
 // keeps the port stable across runs.
 import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { isAlive } from "../../../bootstrap/process-lock.mjs";
+import { isAlive } from "../../../lock/holder.mjs";
 
 const INFO_FILE = "redis.json";
 

@@ -5,7 +5,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { startTimeOf } from "../../../bootstrap/process-lock.mjs";
+import { startTimeOf } from "../../../lock/holder.mjs";
 import { readRedisInfo, runsStill, writeRedisInfo } from "./redis-info.js";
 
 const STOP_TIMEOUT_MS = 10_000;
