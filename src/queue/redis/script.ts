@@ -1,10 +1,11 @@
 // Loads the Lua scripts and runs them by digest. `--- @include "name.lua"` inserts a file from scripts/lib/,
 // once per script; that file includes its own dependencies. `--- @enclose` inserts it in a block of its own,
-// because Lua allows only 200 local variables in a scope.
+// because Lua allows only 200 local variables in a scope. state-macros.ts lists the other macros.
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
+import { expandStateMacros } from "./state-macros.js";
 
 const INCLUDE = /^--- @(include|enclose) "([a-z-]+\.lua)"$/gm;
 
@@ -15,7 +16,7 @@ export class RedisScript {
 
   /** @param file name of a file in scripts/ */
   constructor(file: string) {
-    this.#source = inlineConstants(readScript(file, new Set()));
+    this.#source = inlineConstants(expandStateMacros(readScript(file, new Set())));
     this.#digest = createHash("sha1").update(this.#source).digest("hex");
   }
 

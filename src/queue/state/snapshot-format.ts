@@ -18,8 +18,8 @@ export const SNAPSHOT_FORMAT = 1;
 export const RECOVERED_FORMAT = 2;
 
 /**
- * The layout version of a task's state, which a snapshot holds as Redis stores it (redis/run-state.ts,
- * redis/scripts/lib/state.lua). Increment it with every layout change, here and in
+ * The layout version of a task's state, which a snapshot holds as Redis stores it
+ * (redis/records/state-layout.ts). Increment it with every layout change, here and in
  * redis/scripts/lib/applied.lua.
  */
 export const STATE_LAYOUT = 4;

@@ -1,6 +1,4 @@
-// Decodes a task's run state, which the scripts store as one packed string. scripts/lib/state.lua defines the
-// same layout. Snapshots contain it verbatim, so a layout change must increment STATE_LAYOUT in
-// state/snapshot-format.ts.
+// Decodes a task's run state, which the scripts store as one packed string. state-layout.ts declares its fields.
 import {
   type AttemptRecord,
   type ChildCounts,
@@ -21,12 +19,10 @@ import {
   type Packed,
   PackedWriter,
 } from "./message-pack.js";
+import { FIELD } from "./state-layout.js";
+import { StateReader } from "./state-reader.js";
 import { storedOutcome, storedStatus } from "./stored-enums.js";
 
-/** Offset of the finish time. */
-export const FINISHED_AT = 25;
-/** Offset of the strings, which follow the numeric fields. */
-export const STRINGS_AT = 41;
 /**
  * Marks a result stored in a separate key, or an error stack stored in the history. No real text has this
  * value.
@@ -76,27 +72,26 @@ export interface RunState {
  * @throws if it is malformed
  */
 export function decodeRunState(bytes: Buffer): RunState {
-  const fields = new FieldReader(bytes, STRINGS_AT);
-  const sequence = Number(fields.text16());
-  const { queue, priority } = parseLaneName(fields.text32());
-  const workerId = fields.text16();
-  const definition = fields.bytes32();
-  const error = fields.bytes16();
-  const result = resultOf(fields.text32());
-  const history = historyOf(fields.bytes32());
-  const changedIndex = fields.double();
-  const options = decodeOptions(fields.bytes32());
-  const lapses = fields.number32();
-  const runAtMs = bytes.readDoubleBE(9);
+  const reader = new StateReader(bytes);
+  const sequence = Number(reader.text(FIELD.SEQUENCE));
+  const { queue, priority } = parseLaneName(reader.text(FIELD.LANE));
+  const workerId = reader.text(FIELD.WORKER);
+  const definition = reader.bytes(FIELD.DEFINITION);
+  const error = reader.bytes(FIELD.ERROR);
+  const result = resultOf(reader.text(FIELD.RESULT));
+  const history = historyOf(reader.bytes(FIELD.HISTORY));
+  const changedIndex = reader.number(FIELD.CHANGED);
+  const options = decodeOptions(reader.bytes(FIELD.OPTIONS));
+  const runAtMs = reader.number(FIELD.RUN_AT);
   return {
-    status: storedStatus(bytes.readUInt8(0)),
-    attempts: bytes.readUInt32BE(1),
-    losses: bytes.readUInt32BE(5),
-    lapses,
+    status: storedStatus(reader.number(FIELD.STATUS)),
+    attempts: reader.number(FIELD.ATTEMPTS),
+    losses: reader.number(FIELD.LOSSES),
+    lapses: reader.number(FIELD.LAPSES),
     runAtMs,
-    startedAtMs: bytes.readDoubleBE(17),
-    finishedAtMs: bytes.readDoubleBE(FINISHED_AT),
-    fence: bytes.readDoubleBE(33),
+    startedAtMs: reader.number(FIELD.STARTED_AT),
+    finishedAtMs: reader.number(FIELD.FINISHED_AT),
+    fence: reader.number(FIELD.FENCE),
     sequence,
     queue,
     priority,
@@ -107,55 +102,8 @@ export function decodeRunState(bytes: Buffer): RunState {
     history,
     changedIndex,
     options,
-    suspension: suspensionOf(fields.rest(), runAtMs),
+    suspension: suspensionOf(reader.trailer(), runAtMs),
   };
-}
-
-/** Reads consecutive length-prefixed strings. */
-class FieldReader {
-  readonly #bytes: Buffer;
-  #at: number;
-
-  constructor(bytes: Buffer, at: number) {
-    this.#bytes = bytes;
-    this.#at = at;
-  }
-
-  text16(): string {
-    return this.bytes16().toString("utf8");
-  }
-
-  text32(): string {
-    return this.bytes32().toString("utf8");
-  }
-
-  bytes16(): Buffer {
-    return this.#take(this.#at + 2, this.#bytes.readUInt16BE(this.#at));
-  }
-
-  bytes32(): Buffer {
-    return this.#take(this.#at + 4, this.#bytes.readUInt32BE(this.#at));
-  }
-
-  double(): number {
-    const value = this.#bytes.readDoubleBE(this.#at);
-    this.#at += 8;
-    return value;
-  }
-
-  number32(): number {
-    this.#at += 4;
-    return this.#bytes.readUInt32BE(this.#at - 4);
-  }
-
-  rest(): Buffer | undefined {
-    return this.#at < this.#bytes.length ? this.#bytes.subarray(this.#at) : undefined;
-  }
-
-  #take(start: number, length: number): Buffer {
-    this.#at = start + length;
-    return this.#bytes.subarray(start, this.#at);
-  }
 }
 
 /** Decodes a state's definition. Its data is empty if that is stored in a separate key. */

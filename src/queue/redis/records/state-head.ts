@@ -1,9 +1,11 @@
 // Reads individual fields of a stored run state in place, for searches. Most scanned tasks do not match, and a
-// full decode takes ten times as long. run-state.ts describes the layout.
+// full decode takes ten times as long.
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { TaskDefinition, type TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { parseLaneName } from "../keys.js";
-import { decodeOptions, FINISHED_AT, STRINGS_AT, type TaskOptions } from "./run-state.js";
+import { decodeOptions, type TaskOptions } from "./run-state.js";
+import { FIELD } from "./state-layout.js";
+import { StateReader } from "./state-reader.js";
 import { storedStatus } from "./stored-enums.js";
 
 /** Field numbers of TaskDefinition. */
@@ -14,41 +16,26 @@ const AFTER_FIELD = 32;
 const PARENT_FIELD = 41;
 const CONCURRENCY_KEY_FIELD = 45;
 
-export class StateHead {
-  readonly #bytes: Buffer;
-  readonly #laneAt: number;
-  readonly #workerAt: number;
-  readonly #definitionAt: number;
-  readonly #errorAt: number;
-
-  /** @param bytes a state as the scripts wrote it */
-  constructor(bytes: Buffer) {
-    this.#bytes = bytes;
-    this.#laneAt = STRINGS_AT + 2 + bytes.readUInt16BE(STRINGS_AT);
-    this.#workerAt = this.#laneAt + 4 + bytes.readUInt32BE(this.#laneAt);
-    this.#definitionAt = this.#workerAt + 2 + bytes.readUInt16BE(this.#workerAt);
-    this.#errorAt = this.#definitionAt + 4 + bytes.readUInt32BE(this.#definitionAt);
-  }
-
+export class StateHead extends StateReader {
   get status(): TaskStatus {
-    return storedStatus(this.#bytes.readUInt8(0));
+    return storedStatus(this.number(FIELD.STATUS));
   }
 
   /** Milliseconds since the epoch; 0 for never. */
   get finishedAtMs(): number {
-    return this.#bytes.readDoubleBE(FINISHED_AT);
+    return this.number(FIELD.FINISHED_AT);
   }
 
   get sequence(): number {
-    return Number(this.#bytes.toString("latin1", STRINGS_AT + 2, this.#laneAt));
+    return Number(this.text(FIELD.SEQUENCE));
   }
 
   get queue(): string {
-    return parseLaneName(this.#bytes.toString("utf8", this.#laneAt + 4, this.#workerAt)).queue;
+    return parseLaneName(this.text(FIELD.LANE)).queue;
   }
 
   get workerId(): string {
-    return this.#bytes.toString("utf8", this.#workerAt + 2, this.#definitionAt);
+    return this.text(FIELD.WORKER);
   }
 
   get type(): string {
@@ -77,33 +64,23 @@ export class StateHead {
     return this.#definitionFrom(DATA_FIELD) !== undefined;
   }
 
-  /** Its data is empty when that is in a key of its own. */
+  /** Its data is empty if that is stored in a separate key. */
   get definition(): TaskDefinition {
-    return TaskDefinition.decode(this.#definitionBytes());
+    return TaskDefinition.decode(this.bytes(FIELD.DEFINITION));
   }
 
   /** TaskError in protobuf; empty for none. */
   get error(): Buffer {
-    const start = this.#errorAt + 2;
-    return this.#bytes.subarray(start, start + this.#bytes.readUInt16BE(this.#errorAt));
+    return this.bytes(FIELD.ERROR);
   }
 
   get options(): TaskOptions {
-    const bytes = this.#bytes;
-    const resultAt = this.#errorAt + 2 + bytes.readUInt16BE(this.#errorAt);
-    const historyAt = resultAt + 4 + bytes.readUInt32BE(resultAt);
-    const changedIndexAt = historyAt + 4 + bytes.readUInt32BE(historyAt);
-    const start = changedIndexAt + 8 + 4;
-    return decodeOptions(bytes.subarray(start, start + bytes.readUInt32BE(start - 4)));
-  }
-
-  #definitionBytes(): Buffer {
-    return this.#bytes.subarray(this.#definitionAt + 4, this.#errorAt);
+    return decodeOptions(this.bytes(FIELD.OPTIONS));
   }
 
   /** A reader positioned at a field's value. Undefined if the definition lacks the field. */
   #definitionFrom(field: number): BinaryReader | undefined {
-    const reader = new BinaryReader(this.#definitionBytes());
+    const reader = new BinaryReader(this.bytes(FIELD.DEFINITION));
     while (reader.pos < reader.len) {
       const [found, wireType] = reader.tag();
       if (found === field) return reader;

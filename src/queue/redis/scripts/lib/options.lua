@@ -1,7 +1,7 @@
 -- Optional task attributes, such as a deadline, a unique key and dependencies. The state stores them as one
 -- string, "" for none. Their indexes are derived from that string and the status.
 --- @include "state.lua"
-local OPTIONS = 16 -- in a state: MessagePack {deadline, unique key, cancels, awaited, {id, …}}
+-- state[OPTIONS] is MessagePack: {deadline, unique key, cancels, awaited, {id, …}}
 local DEADLINE, UNIQUE_KEY = 1, 2 -- 0 and "" for none
 local CANCELS = 3 -- 1: it is cancelled if a dependency does not complete
 local AWAITED = 4 -- 1: other tasks wait for it, so it must be settled once it finishes

@@ -27,9 +27,9 @@ local function submit(entry, command)
       report(entry, OUTCOME.DUPLICATES, { id, existing })
     else
       local status = run_at <= at_ms and PENDING or SCHEDULED
-      tasks[id] = {
-        status, 0, 0, run_at, 0, 0, 0, items[i + 2], items[i + 1], "", items[i + 5], "", "", "", 0,
-        options, 0,
+      tasks[id] = NEW_STATE {
+        STATUS = status, RUN_AT = run_at, SEQUENCE = items[i + 2], LANE = items[i + 1],
+        DEFINITION = items[i + 5], OPTIONS = options,
       }
       if unique ~= "" then redis.call("SET", UNIQUE .. unique, id) end
       local is_late, is_cancelled
