@@ -91,7 +91,7 @@ export const EXERCISES: readonly Exercise[] = [
     name: "fence",
     title: "Fencing",
     page: "docs/concepts/fault-tolerance.md",
-    targets: [{ file: "src/queue/state/assignment-table.ts", name: "acceptsFence" }],
+    targets: [{ file: "src/queue/state/assignment-rules.ts", name: "acceptsFence" }],
     scenario: "ownership",
     relevant: /fence|freezes/,
   },

@@ -1,6 +1,7 @@
 // Speculative queue state, including uncommitted proposals. Later entries build on it: a task whose assignment
 // is proposed is no longer pending, and a slot whose release is proposed is free. If a proposal is lost, the
-// leader closes, and the next one starts from the log.
+// leader closes, and the next one starts from the log. state/assignment-rules.ts defines which attempt a
+// command ends.
 import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
 import type { AssignCommand, Finish, OperateCommand, Release } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
@@ -10,10 +11,16 @@ import type { PendingSet } from "../pending/pending-set.js";
 import { dependsOnOthers } from "../state/definition-rules.js";
 import type { OperationTable } from "../state/operation-table.js";
 import { taskSequence } from "../state/committed-entry.js";
+import {
+  endedByCancel,
+  endedByDeadline,
+  endedByReport,
+  isOverdue,
+} from "../state/assignment-rules.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { keyOf } from "../task/backlog-query.js";
-import { isOverdue, pendingFromDefinition, pendingFromRelease } from "../task/pending-task.js";
+import { pendingFromDefinition, pendingFromRelease } from "../task/pending-task.js";
 import type { KeyHolds } from "./key-holds.js";
 import type { Outgoing } from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
@@ -112,15 +119,16 @@ export class SpeculativeState {
   /**
    * Records a proposed finish. Returns false if the fence is stale or the attempt's end is already proposed.
    */
-  finishing({ taskId, fence, outcome }: Finish): boolean {
-    if (!this.#end(taskId, fence)) return false;
+  finishing(finish: Finish): boolean {
+    if (!this.#end(endedByReport(this.#parts.table, finish))) return false;
+    const { outcome } = finish;
     if (outcome?.$case === "retry") this.#parts.promotions.expect(outcome.value.runAtMs);
     return true;
   }
 
   /** Records a proposed release, with the same checks as `finishing`. */
-  releasing({ taskId, fence }: Release): boolean {
-    return this.#end(taskId, fence);
+  releasing(release: Release): boolean {
+    return this.#end(endedByReport(this.#parts.table, release));
   }
 
   /** Adds what Redis needs to know about a task's queue and parent in the next entry. */
@@ -151,12 +159,12 @@ export class SpeculativeState {
     });
     for (const release of outgoing.releases) {
       // Only Redis knows when a suspended task resumes.
-      if (release.suspension === undefined) this.#releaseMade(release, index, atMs);
+      if (release.suspension === undefined) this.#applyRelease(release, index, atMs);
     }
-    for (const operate of outgoing.operations) this.#operationMade(operate, index, atMs);
+    for (const operate of outgoing.operations) this.#applyOperation(operate, index, atMs);
     for (const { kind } of outgoing.others) {
       if (kind?.$case !== "overdue") continue;
-      for (const id of kind.value.taskIds) this.#overdueMade(id, index, atMs);
+      for (const id of kind.value.taskIds) this.#applyOverdue(id, index, atMs);
     }
   }
 
@@ -227,10 +235,11 @@ export class SpeculativeState {
     return true;
   }
 
-  #releaseMade({ taskId, fence, reason, runAtMs }: Release, index: number, atMs: number): void {
+  #applyRelease(release: Release, index: number, atMs: number): void {
     const { table, pending, promotions } = this.#parts;
-    const running = table.get(taskId);
-    if (running?.fence !== fence) return;
+    const running = endedByReport(table, release);
+    if (running === undefined) return;
+    const { taskId, fence, reason, runAtMs } = release;
     // A cancellation in flight ends this attempt first, which makes the release a no-op.
     const cancelledAt = this.#cancelling.get(taskId) ?? 0;
     if (cancelledAt > fence && cancelledAt < index) return;
@@ -239,12 +248,12 @@ export class SpeculativeState {
   }
 
   /** Duplicate and expired operations have no effect, so they must not change the speculative state. */
-  #operationMade({ operation, command }: OperateCommand, index: number, atMs: number): void {
+  #applyOperation({ operation, command }: OperateCommand, index: number, atMs: number): void {
     if (operation === undefined || !this.#takesEffect(operation, index, atMs)) return;
     const { gates, pending } = this.#parts;
     const kind = command?.kind;
     if (kind?.$case === "cancel") {
-      for (const id of kind.value.taskIds) this.#cancelMade(id, index);
+      for (const id of kind.value.taskIds) this.#applyCancel(id, index);
     } else if (kind?.$case === "edit") {
       for (const id of kind.value.taskIds) {
         this.#editing.set(id, index);
@@ -274,12 +283,12 @@ export class SpeculativeState {
     return !isKnown && this.#parts.operations.admits(operation, atMs);
   }
 
-  #cancelMade(id: string, index: number): void {
+  #applyCancel(id: string, index: number): void {
     const { table, pending, holds } = this.#parts;
-    const running = table.get(id);
+    const running = endedByCancel(table, id);
     if (running !== undefined && !this.#ending.has(id)) {
       holds?.begin(running);
-      this.#end(id, running.fence);
+      this.#end(running);
     }
     this.#cancelling.set(id, index);
     // This same entry may submit or release the task, and the cancellation applies after that.
@@ -287,18 +296,22 @@ export class SpeculativeState {
   }
 
   /** Skips a task whose deadline has been lifted in the meantime. */
-  #overdueMade(id: string, index: number, atMs: number): void {
+  #applyOverdue(id: string, index: number, atMs: number): void {
     const { table, pending } = this.#parts;
-    const known = table.get(id)?.assignment ?? pending.get(id);
-    if (known !== undefined && !isOverdue(known, atMs)) return;
+    if (table.get(id) !== undefined) {
+      if (endedByDeadline(table, id, atMs) === undefined) return;
+    } else {
+      const waiting = pending.get(id);
+      if (waiting !== undefined && !isOverdue(waiting, atMs)) return;
+    }
     this.#cancelling.set(id, index);
     pending.remove(id);
   }
 
-  #end(taskId: string, fence: number): boolean {
-    const running = this.#parts.table.get(taskId);
-    if (running?.fence !== fence || this.#ending.has(taskId)) return false;
-    this.#ending.add(taskId);
+  /** Returns false if there is no attempt to end, or its end is already proposed. */
+  #end(running: RunningTask | undefined): boolean {
+    if (running === undefined || this.#ending.has(running.assignment.taskId)) return false;
+    this.#ending.add(running.assignment.taskId);
     this.#freeSlot(running);
     return true;
   }

@@ -1,24 +1,10 @@
 // Tracks which node runs which task. Every node holds the table in memory and changes it only by applying the
 // log, so it is identical at the same index. A task stays in it from Assign to Finish, Release or Cancel, so
-// slots and prefetch credit bound its size.
+// slots and prefetch credit bound its size. assignment-rules.ts defines what each command does.
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { RunningTask, QueueChange } from "../../contract/worker-protocol.js";
-import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "./mesh-version.js";
-
-interface Attempt {
-  /** The fencing token: the index of the log entry that assigned the task. */
-  readonly fence: number;
-}
-
-/**
- * Whether a result or release that carries `fence` takes effect. It may be a duplicate, or arrive after
- * the task was reassigned. Only the attempt that owns the task now may end it.
- *
- * @param running the task's current attempt; undefined if the task is not assigned
- */
-export function acceptsFence(running: Attempt | undefined, fence: number): boolean {
-  return running?.fence === fence;
-}
+import { endedByCancel, endedByDeadline, endedByReport, newAttempt } from "./assignment-rules.js";
+import { SPOKEN_VERSION } from "./mesh-version.js";
 
 export class AssignmentTable {
   readonly #byTask = new Map<string, RunningTask>();
@@ -87,39 +73,31 @@ export class AssignmentTable {
           break;
         case "assign":
           for (const assignment of kind.value.assignments) {
-            const running = {
-              nodeId: kind.value.nodeId,
-              fence: index,
-              assignedAtMs: batch.atMs,
-              assignment,
-              // An older node would leave it out of its snapshot, and the tables would diverge.
-              leaseMs: version >= LONG_LEASES_SINCE ? kind.value.leaseMs : undefined,
-            };
+            const running = newAttempt(kind.value, assignment, index, batch.atMs, version);
             if (this.#insert(running)) changes.push({ kind: "assigned", running });
           }
           break;
         case "finish":
           for (const finish of kind.value.outcomes) {
-            const running = this.#remove(finish.taskId, finish.fence);
+            const running = this.#remove(endedByReport(this, finish));
             if (running !== undefined) changes.push({ kind: "finished", running, finish });
           }
           break;
         case "release":
           for (const release of kind.value.releases) {
-            const running = this.#remove(release.taskId, release.fence);
+            const running = this.#remove(endedByReport(this, release));
             if (running !== undefined) changes.push({ kind: "released", running, release });
           }
           break;
         case "cancel":
           for (const taskId of kind.value.taskIds) {
-            const fence = this.#byTask.get(taskId)?.fence;
-            const running = fence === undefined ? undefined : this.#remove(taskId, fence);
+            const running = this.#remove(endedByCancel(this, taskId));
             changes.push({ kind: "cancelled", taskId, running });
           }
           break;
         case "overdue":
           for (const taskId of kind.value.taskIds) {
-            const running = this.#removeOverdue(taskId, batch.atMs);
+            const running = this.#remove(endedByDeadline(this, taskId, batch.atMs));
             changes.push({ kind: "overdue", taskId, running });
           }
           break;
@@ -187,19 +165,10 @@ export class AssignmentTable {
     return true;
   }
 
-  /** As in Redis, an attempt whose deadline was lifted continues. */
-  #removeOverdue(taskId: string, atMs: number): RunningTask | undefined {
-    const running = this.#byTask.get(taskId);
+  /** Removes the attempt, if there is one, and returns it. */
+  #remove(running: RunningTask | undefined): RunningTask | undefined {
     if (running === undefined) return undefined;
-    const { deadlineAtMs } = running.assignment;
-    if (deadlineAtMs === 0 || deadlineAtMs > atMs) return undefined;
-    return this.#remove(taskId, running.fence);
-  }
-
-  /** Removes the assignment if `fence` matches the running attempt. A stale fence changes nothing. */
-  #remove(taskId: string, fence: number): RunningTask | undefined {
-    const running = this.#byTask.get(taskId);
-    if (!acceptsFence(running, fence) || running === undefined) return undefined;
+    const { taskId } = running.assignment;
     this.#byTask.delete(taskId);
     const ofNode = this.#byNode.get(running.nodeId);
     ofNode?.delete(taskId);

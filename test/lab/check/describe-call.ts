@@ -6,7 +6,7 @@ import type { shouldGrantPreVote, shouldGrantVote } from "../../../src/raft/core
 import type { majorityIndex, majorityVote } from "../../../src/raft/core/quorum/majority.js";
 import type { isRoundConfirmed } from "../../../src/raft/core/read-index.js";
 import type { NodeId } from "../../../src/raft/core/types.js";
-import type { acceptsFence } from "../../../src/queue/state/assignment-table.js";
+import type { acceptsFence } from "../../../src/queue/state/assignment-rules.js";
 import type { Mismatch } from "./probe.js";
 
 const MAX_ENTRIES_SHOWN = 6;
