@@ -1,6 +1,6 @@
 // The code and the wrapped errors of what a handler throws.
 import { expect, test } from "vitest";
-import { ErrorRelation } from "../../src/gen/mesh/v1/task.js";
+import { ErrorRelation } from "../../../src/gen/mesh/v1/task.js";
 import {
   failureOf,
   MAX_WRAPPED_ERRORS,

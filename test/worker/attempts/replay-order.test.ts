@@ -1,7 +1,7 @@
 // Property: whatever the timing of its branches, each run of a task extends the history of the previous run.
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { StepStatus } from "../../src/gen/mesh/v1/steps.js";
+import { StepStatus } from "../../../src/gen/mesh/v1/steps.js";
 import type { HandlerContext, TaskHandler } from "../../../src/worker/attempts/handler.js";
 import { ScriptedTask } from "../scripted-task.js";
 import { turns } from "../support.js";
