@@ -118,7 +118,7 @@ class Bench {
       definitions: machine.definitions,
       now: Date.now,
       random: Math.random,
-      refusal: failed,
+      toRejection: failed,
       logger: { info: nothing, warn: nothing, error: failed },
       onLost: failed,
     });

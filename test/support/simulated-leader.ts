@@ -15,7 +15,7 @@ import {
   type RunningTask,
 } from "../../src/contract/worker-protocol.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
-import type { Operated } from "../../src/queue/leader/operations.js";
+import type { OperationResult } from "../../src/queue/leader/operations.js";
 import { pendingResponse, stepsOf } from "../../src/queue/state/operation-steps.js";
 import { OperationTable } from "../../src/queue/state/operation-table.js";
 import { QueueTable } from "../../src/queue/state/queue-table.js";
@@ -149,7 +149,10 @@ export class SimulatedLeader {
   }
 
   /** Resolves with the operation's outcome, however often it was sent. */
-  operate(kind: NonNullable<Command["kind"]>, asked = this.newOperation()): Promise<Operated> {
+  operate(
+    kind: NonNullable<Command["kind"]>,
+    asked = this.newOperation(),
+  ): Promise<OperationResult> {
     this.calls.push({ kind, asked });
     const operated = this.leader.operations.run(asked, kind);
     this.#follow(operated);
@@ -449,7 +452,7 @@ export class SimulatedLeader {
       pendingLimits: LIMITS,
       backlogReadLimit: READ_LIMIT,
       random: () => 0.5,
-      refusal: () => ({ outcome: undefined }),
+      toRejection: () => ({ outcome: undefined }),
       logger: { info: nothing, warn: nothing, error: nothing },
       onLost: nothing,
     });

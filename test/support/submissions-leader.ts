@@ -2,9 +2,9 @@
 import type { SubmitTaskResult, SubmitTasksRequest } from "../../src/gen/mesh/v1/task_service.js";
 import type { Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { problemFrom } from "../../src/rpc/transport/status.js";
-import { Intake } from "../../src/queue/leader/intake.js";
+import { FlowController } from "../../src/queue/leader/flow-controller.js";
 import { Submissions } from "../../src/queue/leader/submissions.js";
-import { UniqueDecisions } from "../../src/queue/leader/unique-decisions.js";
+import { UniqueKeyOutcomes } from "../../src/queue/leader/unique-key-outcomes.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import { DefinitionCache } from "../../src/queue/state/definition-cache.js";
 import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
@@ -25,7 +25,7 @@ export function submissionsLeader(
   const kept = new Map<string, TaskDefinition>();
   const table = new AssignmentTable();
   const definitions = new DefinitionCache(1_000_000);
-  const decisions = new UniqueDecisions();
+  const uniqueKeyOutcomes = new UniqueKeyOutcomes();
   let index = 6;
 
   const holderOf = (key: string): string | undefined =>
@@ -43,8 +43,8 @@ export function submissionsLeader(
     const assign = { $case: "assign", value: { nodeId: "n1", assignments } } as const;
     table.apply(index, { atMs: NOW_MS, commands: [{ kind: assign }] });
     definitions.add(tasks.filter(({ id }) => kept.has(id)));
-    decisions.told({ duplicates } as never);
-    decisions.redisReached(index);
+    uniqueKeyOutcomes.handleOutcome({ duplicates } as never);
+    uniqueKeyOutcomes.redisReached(index);
     return Promise.resolve(index);
   };
   const taskOf = (id: string): Task | undefined => {
@@ -55,14 +55,14 @@ export function submissionsLeader(
     new Map(keys.flatMap((key) => [[key, idOf(key)]] as const).filter(isFound));
 
   return new Submissions({
-    ...{ table, definitions, decisions, now: () => NOW_MS, version: () => version },
+    ...{ table, definitions, uniqueKeyOutcomes, now: () => NOW_MS, version: () => version },
     proposer: {
       isClosed: false,
       lastExpiry: undefined,
       lastIndex: 0,
       submit: commit,
     },
-    intake: new Intake({ monotonicMs: () => 0, redisLagMs: () => 0 }),
+    flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     admission: { admitSubmission: () => undefined },
     committedLog: { appliedIndex: () => index },
     reader: {
@@ -75,9 +75,9 @@ export function submissionsLeader(
     },
     defaults: { maxAttempts: 3, backoff: BACKOFF, maxDataBytes: 1_000 },
     types: {
-      settled: () => Promise.resolve(),
-      takes: (type) => type !== "refused",
-      whyNot: (type) => `no active worker handles type "${type}"`,
+      waitForWorkers: () => Promise.resolve(),
+      accepts: (type) => type !== "refused",
+      rejectionMessage: (type) => `no active worker handles type "${type}"`,
     },
     speculativeState: { isInMemory: () => false },
     progress: {
@@ -85,7 +85,7 @@ export function submissionsLeader(
       reached: () => Promise.resolve(true),
       readableIndex: () => index,
     },
-    refusal: (error) => ({ outcome: { $case: "refused", value: problemFrom(error) } }),
+    toRejection: (error) => ({ outcome: { $case: "refused", value: problemFrom(error) } }),
   });
 }
 

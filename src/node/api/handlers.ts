@@ -81,7 +81,7 @@ export interface LeadershipView {
 export interface LeaderTaskOperations {
   /**
    * Returns a result for each item, in order.
-   * @param timeoutMs how long the call may wait for the leader's intake
+   * @param timeoutMs how long the call may wait for the leader's flow control
    */
   submit(request: SubmitTasksRequest, timeoutMs: number): Promise<SubmitTaskResult[]>;
   /** How much a sender should keep in flight; undefined if this node does not lead. */

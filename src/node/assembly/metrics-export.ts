@@ -105,7 +105,7 @@ function textOf(
       // The registry heartbeat is the only write on an idle mesh.
       isWriteFailing: () =>
         writer.refusal !== undefined ||
-        (leadership.leader?.redisState.kind ?? "in-step") !== "in-step",
+        (leadership.leader?.redisState.kind ?? "in-sync") !== "in-sync",
       lag: () =>
         leads() ? lagBehind(storage, machine.appliedIndex, redis.appliedWatch.applied) : undefined,
     },

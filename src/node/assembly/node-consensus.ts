@@ -320,7 +320,7 @@ function openLeader(
     version: () => machine.version.active,
     random: Math.random,
     seals,
-    refusal: (error) => ({ outcome: { $case: "refused", value: problemFrom(error) } }),
+    toRejection: (error) => ({ outcome: { $case: "refused", value: problemFrom(error) } }),
     logger,
     onLost,
   });

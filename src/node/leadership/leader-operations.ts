@@ -98,7 +98,7 @@ export class LeaderOperations
   }
 
   creditBytes(sender: string | undefined): number | undefined {
-    return this.#options.leadership.leader?.intake.creditBytes(sender);
+    return this.#options.leadership.leader?.flowControl.creditBytes(sender);
   }
 
   /**
@@ -205,7 +205,7 @@ export class LeaderOperations
       [...workers.list(), ...workers.external()].find((known) => known.id === id);
     const worker = find();
     const refusal = this.#drainRejection(id, worker, workers.list());
-    if (refusal !== undefined) await leader.operations.refuse(operation, refusal);
+    if (refusal !== undefined) await leader.operations.reject(operation, refusal);
     else await leader.drain(operation, id, workers.processOf(id));
     const drained = find() ?? worker;
     if (drained === undefined) throw noWorker(id);

@@ -73,7 +73,7 @@ export class TaskChanges {
     const successor = (await this.successorsOf([id])).get(id);
     const { known } = await (successor === undefined
       ? operations.run(operation, this.retryCommand([id], false, { descendantsReadAt }))
-      : operations.refuse(operation, superseded(id, successor)));
+      : operations.reject(operation, superseded(id, successor)));
     const { task, before, holder } = await this.responseTo(known);
     if (task !== undefined) return task;
     if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
@@ -100,7 +100,7 @@ export class TaskChanges {
     const dataOwner = state && givenPlace(definitionOf(state), FIELD.data).owner;
     const refusal = state && pastDeadline(state, request, values.runAtMs);
     const { known } = await (dataOwner === undefined || refusal !== undefined
-      ? operations.refuse(operation, refusal ?? notFound(id))
+      ? operations.reject(operation, refusal ?? notFound(id))
       : operations.run(operation, {
           $case: "edit",
           value: { taskIds: [id], ...values, dataOwner },

@@ -30,7 +30,7 @@ const LOST_EVERY_MS = 1_000;
 
 /** The part of the leader that probing needs. */
 export interface ProbingLeader {
-  readonly workers: Pick<WorkerDirectory, "all" | "get" | "noteReachability" | "isLost">;
+  readonly workers: Pick<WorkerDirectory, "all" | "get" | "setReachability" | "isLost">;
   readonly attempts: {
     revoked(nodeId: string, index: number, reports: readonly TaskReport[]): number;
   };
@@ -162,7 +162,7 @@ export class WorkerProbes {
     const reached = await firstReached(answers);
     // Tasks that it has released stay released, even if it has sent a keepalive meanwhile.
     if (reached !== undefined) this.#conclude(leader, worker, relayed, reached, "through-peers");
-    else if (worker.lastGrantMs === lastGrantMs) leader.workers.noteReachability(worker.id, "none");
+    else if (worker.lastGrantMs === lastGrantMs) leader.workers.setReachability(worker.id, "none");
   }
 
   /** The lease is not revoked while the node may still renew it. */
@@ -193,7 +193,7 @@ export class WorkerProbes {
     { revoked, startedAtMs, reports }: ProbeResponse,
     reachability: Reachability,
   ): void {
-    leader.workers.noteReachability(worker.id, reachability);
+    leader.workers.setReachability(worker.id, reachability);
     // If another process responds under its name, that says nothing about the previous process.
     if (!revoked || revocation === undefined || startedAtMs !== worker.hello.startedAtMs) return;
     const tasks = leader.attempts.revoked(worker.id, revocation.index, reports);

@@ -119,7 +119,7 @@ export class ClusterView implements ClusterReads {
   #redisError(connected: boolean, error: string | undefined): string {
     if (!connected) return error ?? "not connected";
     const sync = this.#options.leadership.leader?.redisState;
-    if (sync !== undefined && sync.kind !== "in-step") return sync.reason;
+    if (sync !== undefined && sync.kind !== "in-sync") return sync.reason;
     return this.#options.registryRejection() ?? "";
   }
 

@@ -1,6 +1,6 @@
 // Selects the least loaded node from a heap, in O(log n) per task.
 import type { FairShare } from "../controls/queue-gates.js";
-import { HeadHeap } from "../pending/head-heap.js";
+import { MinHeap } from "../pending/min-heap.js";
 import type { Candidate, Opening, Selection } from "./policy.js";
 
 /** A node's ranking parameters for tasks with the same need. */
@@ -58,7 +58,7 @@ export function shareOfSlots({ hello, pace }: Candidate): number {
 /** Picks the least loaded node. Ties are broken round-robin, so that a light load is also spread. */
 export class LoadSelection implements Selection {
   readonly #share: FairShare;
-  readonly #heap: HeadHeap<Contestant>;
+  readonly #heap: MinHeap<Contestant>;
 
   /** @param share the round-robin state by node ID, kept across selections */
   constructor(contestants: readonly Contestant[], share: FairShare) {
@@ -67,7 +67,7 @@ export class LoadSelection implements Selection {
       one.load = one.loadNow();
       one.pass = share.passOf(one.opening.worker.id);
     }
-    this.#heap = new HeadHeap(contestants, isBefore);
+    this.#heap = new MinHeap(contestants, isBefore);
   }
 
   /** @throws Error if no opening has a free slot, which is a bug in the caller */
@@ -78,7 +78,7 @@ export class LoadSelection implements Selection {
       if (first.opening.freeSlots === 0) this.#heap.removeFirst();
       else if (load !== first.load) {
         first.load = load;
-        this.#heap.firstFellBack();
+        this.#heap.fixFirst();
       } else {
         this.#share.served(first.opening.worker.id, first.weight);
         first.pass = this.#share.passOf(first.opening.worker.id);

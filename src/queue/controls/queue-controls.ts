@@ -42,7 +42,7 @@ export interface QueueOperations {
    * Like `run`, but records a rejection.
    * @throws the error
    */
-  refuse(operation: Operation | undefined, error: QueueError): Promise<Operated>;
+  reject(operation: Operation | undefined, error: QueueError): Promise<Operated>;
 }
 
 interface Operated {
@@ -117,7 +117,7 @@ export class QueueControls {
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
     if (this.#table.get(name) === undefined && this.#table.size >= MAX_CONFIGURED_QUEUES) {
-      return answered(await this.#operations.refuse(operation, full()));
+      return answered(await this.#operations.reject(operation, full()));
     }
     this.#underWay += 1;
     try {

@@ -1,6 +1,6 @@
 // Admission control. The leader rejects calls beyond these limits, so that memory use stays bounded.
 import { QueueError } from "../../contract/errors.js";
-import type { CountedLog } from "./counted-log.js";
+import type { MeteredLog } from "./metered-log.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { SpeculativeState } from "./speculative-state.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
@@ -11,11 +11,11 @@ import {
 } from "../state/operation-table.js";
 
 /** Maximum client operations waiting for the log or for Redis. */
-const MAX_OPERATIONS_UNDER_WAY = 20_000;
+const MAX_OPERATIONS_IN_FLIGHT = 20_000;
 const RETRY_AFTER_MS = 1_000;
 
 export interface AdmissionParts {
-  readonly log: Pick<CountedLog, "unappliedBytes">;
+  readonly log: Pick<MeteredLog, "unappliedBytes">;
   readonly memory: Pick<MemoryMonitor, "fullReason">;
   readonly proposer: Pick<EntryProposer, "waitingOperations">;
   readonly speculativeState: Pick<SpeculativeState, "operationsUnderWay">;
@@ -36,12 +36,12 @@ export class Admission {
   admitSubmission(): void {
     const { fullReason } = this.#parts.memory;
     if (fullReason !== undefined) throw overloaded(fullReason);
-    this.#rejectUnapplied();
+    this.#checkApplyLag();
   }
 
   /** Like results, steps are accepted while Redis is full, so that tasks can finish. @throws QueueError "overloaded" */
   admitSteps(): void {
-    this.#rejectUnapplied();
+    this.#checkApplyLag();
   }
 
   /**
@@ -50,12 +50,12 @@ export class Admission {
    */
   admitOperation(): void {
     const { proposer, speculativeState, operations } = this.#parts;
-    const underWay = proposer.waitingOperations + speculativeState.operationsUnderWay;
-    if (underWay >= MAX_OPERATIONS_UNDER_WAY) {
-      throw overloaded(`${underWay} client changes are in flight`);
+    const inFlight = proposer.waitingOperations + speculativeState.operationsUnderWay;
+    if (inFlight >= MAX_OPERATIONS_IN_FLIGHT) {
+      throw overloaded(`${inFlight} client changes are in flight`);
     }
     // Operations cannot be evicted before they expire, because a client might resend them.
-    if (operations.size + underWay >= MAX_OPERATIONS) {
+    if (operations.size + inFlight >= MAX_OPERATIONS) {
       throw overloaded(
         `the idempotency table is full: ${operations.size} changes have not expired yet`,
       );
@@ -65,10 +65,10 @@ export class Admission {
         `the idempotency table is full: ${operations.sizeBytes} bytes of changes have not expired yet`,
       );
     }
-    this.#rejectUnapplied();
+    this.#checkApplyLag();
   }
 
-  #rejectUnapplied(): void {
+  #checkApplyLag(): void {
     const { log, maxUnappliedBytes } = this.#parts;
     if (log.unappliedBytes < maxUnappliedBytes) return;
     throw overloaded(`${log.unappliedBytes} bytes of committed work are waiting for Redis`);

@@ -27,7 +27,7 @@ export interface AffinityParts {
   readonly now: () => number;
 }
 
-interface Waiting {
+interface HeldTask {
   readonly task: PendingTask;
   readonly suspension: ResumableSuspension;
   readonly untilMs: number;
@@ -36,7 +36,7 @@ interface Waiting {
 export class Affinity {
   readonly #parts: AffinityParts;
   /** By worker ID, oldest first. */
-  readonly #waiting = new Map<string, Set<Waiting>>();
+  readonly #waiting = new Map<string, Set<HeldTask>>();
   #waitingCount = 0;
 
   constructor(parts: AffinityParts) {
@@ -54,19 +54,22 @@ export class Affinity {
   }
 
   /** Takes a task that has just become pending, if it should wait for its worker. Returns whether it did. */
-  holds(task: PendingTask): boolean {
+  tryHold(task: PendingTask): boolean {
     const suspension = this.#parts.suspensions.get(task.id);
     if (suspension === undefined || !isWoken(suspension)) return false;
     const worker = this.workerOf(task);
     if (worker === undefined || this.#waitingCount >= MAX_WAITING) return false;
     const waiting = { task, suspension, untilMs: this.#parts.now() + AFFINITY_WAIT_MS };
-    this.#waiting.set(worker.id, (this.#waiting.get(worker.id) ?? new Set<Waiting>()).add(waiting));
+    this.#waiting.set(
+      worker.id,
+      (this.#waiting.get(worker.id) ?? new Set<HeldTask>()).add(waiting),
+    );
     this.#waitingCount += 1;
     return true;
   }
 
   /** Forgets the tasks that a client has changed. Redis reports those that are still pending. */
-  forgetTaken(): void {
+  dropTaken(): void {
     for (const all of this.#waiting.values()) {
       for (const waiting of all) {
         if (this.#parts.speculativeState.isTaken(waiting.task.id) && all.delete(waiting))

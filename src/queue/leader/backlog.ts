@@ -1,5 +1,7 @@
-// Refills the leader's in-memory pending tasks from the backlog in Redis.
-import { type Line, PAUSE_PER_SKIP_MS } from "../pending/line.js";
+// Refills the leader's in-memory pending tasks from the backlog in Redis. pending/pending-set.ts defines
+// the terms.
+import { PAUSE_PER_SKIP_MS } from "../pending/line-loader.js";
+import type { Line } from "../pending/line.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import {
   type KeyHead,
@@ -9,7 +11,7 @@ import {
   type QueueKey,
 } from "../task/backlog-query.js";
 import { pendingFromRedis } from "../task/pending-task.js";
-import type { EndOfTurn } from "./end-of-turn.js";
+import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import type { SpeculativeState } from "./speculative-state.js";
 
 /** Tasks, keys or line names per read. */
@@ -35,7 +37,7 @@ export interface BacklogParts {
   readonly pending: PendingSet;
   readonly reader: BacklogReader;
   readonly speculativeState: Pick<SpeculativeState, "isTaken">;
-  readonly turn: Pick<EndOfTurn, "request">;
+  readonly proposalTrigger: Pick<CoalescingTrigger, "request">;
   readonly now: () => number;
   readonly readLimit?: number | undefined;
 }
@@ -55,7 +57,7 @@ export class Backlog {
   #listing: Listing | undefined;
   #nextListingMs = Infinity;
   #nextDropMs = 0;
-  #open = false;
+  #isLoaded = false;
 
   constructor(parts: BacklogParts) {
     this.#parts = parts;
@@ -63,14 +65,14 @@ export class Backlog {
   }
 
   /** Whether Redis has been read in this term, and nothing was missed since. */
-  get open(): boolean {
-    return this.#open;
+  get isLoaded(): boolean {
+    return this.#isLoaded;
   }
 
-  /** Whether `supply` has work, even if no entry was applied. */
+  /** Whether `refill` has work, even if no entry was applied. */
   get needsRead(): boolean {
     const { pending, now } = this.#parts;
-    if (!this.#open) return false;
+    if (!this.#isLoaded) return false;
     const nowMs = now();
     return (
       pending.needsListing || nowMs >= this.#nextListingMs || pending.linesToRead(nowMs).length > 0
@@ -79,43 +81,43 @@ export class Backlog {
 
   /** Marks the in-memory state as stale. Redis is read again before it is trusted. */
   invalidate(): void {
-    this.#open = false;
+    this.#isLoaded = false;
   }
 
   /** The key may have a new head. */
   checkHead({ queue, key }: QueueKey): void {
-    // Reopening scans all keys.
-    if (!this.#open || !this.#parts.pending.isOrdered(queue)) return;
+    // Reloading scans all keys.
+    if (!this.#isLoaded || !this.#parts.pending.isOrdered(queue)) return;
     this.#headsToCheck.set(`${queue}:${key}`, { queue, key });
   }
 
   /**
-   * Refills the windows that are low. Redis must not be written meanwhile.
+   * Refills the lines that are low. Redis must not be written meanwhile.
    *
    * @param redisIndex log index that Redis reflects
-   * @param entriesWait whether there is more to apply, which limits the reads
+   * @param hasUnappliedEntries whether there is more to apply, which limits the reads
    * @throws RedisUnavailable
    */
-  async supply(redisIndex: number, entriesWait: () => boolean): Promise<void> {
+  async refill(redisIndex: number, hasUnappliedEntries: () => boolean): Promise<void> {
     const { pending, now } = this.#parts;
     pending.redisReached(redisIndex, (task) =>
       this.checkHead({ queue: task.queue, key: keyOf(task) }),
     );
-    if (!this.#open) pending.reopen();
-    this.#reviewLines(now());
+    if (!this.#isLoaded) pending.reopen();
+    this.#maintainLines(now());
     if (this.#headsToCheck.size > 0) await this.#readHeads(redisIndex);
-    for (let cost = 0; cost < READ_BUDGET || !entriesWait();) {
+    for (let cost = 0; cost < READ_BUDGET || !hasUnappliedEntries();) {
       if (this.#listing !== undefined) cost += await this.#list(this.#listing, redisIndex);
       if (this.#pass.length === 0) this.#pass = pending.linesToRead(now());
       const line = this.#pass.pop();
       if (line !== undefined) cost += await this.#read(line, redisIndex);
       else if (this.#listing === undefined) return;
       // Free slots need not wait for the rest of the read-ahead.
-      if (this.#pass.length === 0 && cost >= this.#readLimit) this.#parts.turn.request();
+      if (this.#pass.length === 0 && cost >= this.#readLimit) this.#parts.proposalTrigger.request();
     }
   }
 
-  #reviewLines(nowMs: number): void {
+  #maintainLines(nowMs: number): void {
     const { pending } = this.#parts;
     if (nowMs >= this.#nextDropMs) {
       this.#nextDropMs = nowMs + UNSERVED_CHECK_MS;
@@ -137,11 +139,11 @@ export class Backlog {
     const names = await reader.reflecting(redisIndex, () =>
       reader.pendingLines(listing.after, this.#readLimit),
     );
-    this.#open = true;
+    this.#isLoaded = true;
     if (names === "indexing") return READ_BUDGET;
     for (const name of names) {
       listing.after = name;
-      if (!pending.listed(name)) listing.skipped += 1;
+      if (!pending.addListedLine(name)) listing.skipped += 1;
     }
     if (names.length < this.#readLimit) {
       this.#listing = undefined;
@@ -152,12 +154,12 @@ export class Backlog {
   }
 
   /** Refills one line, and returns the cost. */
-  async #read(line: Line, redisIndex: number): Promise<number> {
+  async #read({ loader }: Line, redisIndex: number): Promise<number> {
     const { reader, speculativeState, now } = this.#parts;
-    if (!line.needsRead(now())) return 0;
-    const query = line.planRead(this.#readLimit, now());
+    if (!loader.needsRead(now())) return 0;
+    const query = loader.planRead(this.#readLimit, now());
     const page = await reader.reflecting(redisIndex, () => reader.readLine(query));
-    line.load(query, page, (id) => speculativeState.isTaken(id), now());
+    loader.load(query, page, (id) => speculativeState.isTaken(id), now());
     const refilled = page.flows.reduce((sum, { tasks }) => sum + tasks.length, 0);
     return ROUND_TRIP_COST + refilled + page.scanned.length;
   }
@@ -167,8 +169,8 @@ export class Backlog {
     const keys = [...this.#headsToCheck.values()];
     this.#headsToCheck.clear();
     while (keys.length > 0) {
-      const some = keys.splice(0, this.#readLimit);
-      const heads = await reader.reflecting(redisIndex, () => reader.keyHeads(some));
+      const page = keys.splice(0, this.#readLimit);
+      const heads = await reader.reflecting(redisIndex, () => reader.keyHeads(page));
       for (const { task, isPending } of heads) {
         if (isPending && !speculativeState.isTaken(task.id))
           pending.addHead(pendingFromRedis(task));

@@ -18,7 +18,7 @@ import { sealedBatch } from "../../security/encryption/sealed-commands.js";
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import type { Placements } from "../why/placements.js";
 import type { Affinity } from "./affinity.js";
-import type { EndOfTurn } from "./end-of-turn.js";
+import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import type { SpeculativeState } from "./speculative-state.js";
 import { matchTasks } from "./matching.js";
 import { commandsOf, type Outgoing, OutgoingCommands } from "./outgoing-commands.js";
@@ -38,11 +38,11 @@ const MAX_ENTRIES_IN_FLIGHT = 4;
  * wait. See `npm run bench -- overload`.
  */
 const SUBMITS_PER_RUNNING = 2;
-const LEAST_SUBMITS_IN_FLIGHT = 100;
+const MIN_SUBMITS_IN_FLIGHT = 100;
 /**
  * The submission limit applies for this many entries after a task finishes, because more are likely to follow.
  */
-const ENTRIES_BESIDE_ENDS = 16;
+const THROTTLED_ENTRIES_AFTER_FINISH = 16;
 /** The time for a nearby client to receive a response and submit again. */
 const NEXT_SUBMISSION_MS = 3;
 const MAX_ASSIGNMENTS_PER_ENTRY = 1_000;
@@ -80,7 +80,7 @@ export interface EntryProposerParts {
   /** The active mesh version. Default: the latest. */
   readonly version?: (() => number) | undefined;
   /** Its callback must call `propose`. */
-  readonly turn: EndOfTurn;
+  readonly proposalTrigger: CoalescingTrigger;
   /** Milliseconds since the epoch. Never decreases. */
   readonly now: () => number;
   /** Called once if the speculative state becomes invalid. The proposer has already closed. */
@@ -105,17 +105,17 @@ export class EntryProposer {
   #inFlight = 0;
   #submitsInFlight = 0;
   /** Entries since an attempt ended. */
-  #entriesSinceEnd = ENTRIES_BESIDE_ENDS;
+  #entriesSinceFinish = THROTTLED_ENTRIES_AFTER_FINISH;
   /** What held results wait for: the submissions in flight to commit, and then a timer. */
   #resultWait: "none" | "commit" | "over" | NodeJS.Timeout = "none";
   /** These resolve when the latest submission with dependencies, or the latest expiry, is committed or lost. */
-  #lastDependents: Promise<unknown> | undefined;
+  #lastDependentSubmit: Promise<unknown> | undefined;
   #lastExpiry: Promise<unknown> | undefined;
   #closed = false;
 
   constructor(parts: EntryProposerParts) {
     this.#parts = parts;
-    this.#alarm = new QueueAlarm(() => parts.turn.request());
+    this.#alarm = new QueueAlarm(() => parts.proposalTrigger.request());
   }
 
   get isClosed(): boolean {
@@ -136,14 +136,14 @@ export class EntryProposer {
   submit(tasks: readonly TaskDefinition[]): Promise<number> {
     const committed = this.#add(() => this.#outgoing.submit(tasks));
     if (tasks.some(({ after }) => after.length > 0))
-      this.#lastDependents = committed.catch(() => 0);
+      this.#lastDependentSubmit = committed.catch(() => 0);
     return committed;
   }
 
   /** Waits for the submissions so far, whose dependencies it could otherwise remove before they are held. */
   expire(value: ExpireCommand): Promise<number> {
     const propose = (): Promise<number> => this.command({ $case: "expire", value });
-    const committed = this.#lastDependents?.then(propose) ?? propose();
+    const committed = this.#lastDependentSubmit?.then(propose) ?? propose();
     this.#lastExpiry = committed.catch(() => 0);
     return committed;
   }
@@ -177,7 +177,7 @@ export class EntryProposer {
   fire(fires: readonly Fire[]): void {
     if (this.#closed) return;
     this.#outgoing.fire(fires);
-    this.#parts.turn.request();
+    this.#parts.proposalTrigger.request();
   }
 
   /** Drops the schedule's occurrences that are not in an entry yet. */
@@ -189,8 +189,8 @@ export class EntryProposer {
   finish(finish: Finish): boolean {
     if (this.#closed || !this.#parts.speculativeState.finishing(finish)) return false;
     this.#outgoing.finish(finish);
-    this.#entriesSinceEnd = 0;
-    this.#parts.turn.request();
+    this.#entriesSinceFinish = 0;
+    this.#parts.proposalTrigger.request();
     return true;
   }
 
@@ -198,7 +198,7 @@ export class EntryProposer {
   release(release: Release): boolean {
     if (this.#closed || !this.#parts.speculativeState.releasing(release)) return false;
     this.#outgoing.release(release);
-    this.#parts.turn.request();
+    this.#parts.proposalTrigger.request();
     return true;
   }
 
@@ -208,28 +208,28 @@ export class EntryProposer {
    * @returns the tasks that it submits
    */
   propose(): ProposedEntry | undefined {
-    const { log, speculativeState, turn } = this.#parts;
+    const { log, speculativeState, proposalTrigger } = this.#parts;
     if (this.#closed || this.#inFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
       return undefined;
     }
-    if (this.#holdsResults()) return undefined;
+    if (this.#shouldDelayResults()) return undefined;
     this.#endResultWait("none");
     const index = log.nextIndex();
     const atMs = this.#parts.now();
-    const taken = this.#outgoing.take(this.#roomForSubmits());
+    const taken = this.#outgoing.take(this.#submitLimit());
     const outgoing = {
       ...taken,
       submits: taken.submits.map((task) => speculativeState.placed(task)),
     };
     const commands = commandsOf(outgoing);
     speculativeState.entryMade(outgoing, index, atMs);
-    if (outgoing.operations.length > 0) this.#parts.affinity?.forgetTaken();
+    if (outgoing.operations.length > 0) this.#parts.affinity?.dropTaken();
     this.#parts.affinity?.release(index, atMs);
     commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
     if (commands.length === 0) return undefined;
     const batch = { atMs, commands };
     this.#append(index, batch, outgoing);
-    if (!this.#outgoing.empty) turn.request();
+    if (!this.#outgoing.empty) proposalTrigger.request();
     return {
       index,
       tasks: outgoing.submits,
@@ -250,8 +250,8 @@ export class EntryProposer {
    * A client that submits one task after another would find the disk busy with an entry of results.
    * So results that arrive during a submission share the next one's entry, unless tasks are pending.
    */
-  #holdsResults(): boolean {
-    const { pending, turn } = this.#parts;
+  #shouldDelayResults(): boolean {
+    const { pending, proposalTrigger } = this.#parts;
     if (this.#resultWait === "over" || !this.#outgoing.hasOnlyFinishes || pending.size > 0) {
       return false;
     }
@@ -259,7 +259,7 @@ export class EntryProposer {
     if (this.#resultWait === "commit" && this.#submitsInFlight === 0) {
       this.#resultWait = setTimeout(() => {
         this.#endResultWait("over");
-        turn.request();
+        proposalTrigger.request();
       }, NEXT_SUBMISSION_MS);
     }
     return this.#resultWait !== "none";
@@ -271,16 +271,16 @@ export class EntryProposer {
   }
 
   /** How many submissions the next entry may hold without delaying reports. */
-  #roomForSubmits(): number {
-    if (this.#entriesSinceEnd >= ENTRIES_BESIDE_ENDS) return Infinity;
-    const most = SUBMITS_PER_RUNNING * this.#parts.speculativeState.running;
-    return Math.max(0, Math.max(LEAST_SUBMITS_IN_FLIGHT, most) - this.#submitsInFlight);
+  #submitLimit(): number {
+    if (this.#entriesSinceFinish >= THROTTLED_ENTRIES_AFTER_FINISH) return Infinity;
+    const limit = SUBMITS_PER_RUNNING * this.#parts.speculativeState.running;
+    return Math.max(0, Math.max(MIN_SUBMITS_IN_FLIGHT, limit) - this.#submitsInFlight);
   }
 
   #add(enqueue: () => Promise<number>): Promise<number> {
     if (this.#closed) return Promise.reject(noLongerLeading());
     const index = enqueue();
-    this.#parts.turn.request();
+    this.#parts.proposalTrigger.request();
     return index;
   }
 
@@ -294,18 +294,19 @@ export class EntryProposer {
   #assign(index: number, atMs: number): Command[] {
     // A report frees its slot before it is logged. Refilling the slot now would pile up results in memory.
     if (this.#outgoing.hasResultBacklog) return [];
-    const { pending, workers, policy, placements, speculativeState, turn, now } = this.#parts;
+    const { pending, workers, policy, placements, speculativeState, proposalTrigger, now } =
+      this.#parts;
     const limit = MAX_ASSIGNMENTS_PER_ENTRY;
     const { credit, affinity } = this.#parts;
-    const decision = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
-    const { assigns, overdue } = decision;
-    this.#alarm.set(decision.opensAtMs, now());
-    if (assigns.length > 0) placements.record(index, atMs, policy.name, decision);
+    const match = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
+    const { assigns, overdue } = match;
+    this.#alarm.set(match.opensAtMs, now());
+    if (assigns.length > 0) placements.record(index, atMs, policy.name, match);
     speculativeState.assignmentsMade(assigns, overdue, index);
     const commands: Command[] = assigns.map((value) => ({ kind: { $case: "assign", value } }));
     if (overdue.length > 0) {
       commands.push({ kind: { $case: "overdue", value: { taskIds: [...overdue] } } });
-      turn.request();
+      proposalTrigger.request();
     }
     return commands;
   }
@@ -318,30 +319,30 @@ export class EntryProposer {
       const reason = proposal.kind === "refused" ? proposal.reason : "the log moved";
       const error = new QueueError("outcome_unknown", `the log rejected the entry: ${reason}`);
       for (const { reject } of waiting) reject(error);
-      this.#lose(reason);
+      this.#abort(reason);
       return;
     }
     this.#inFlight += 1;
     this.#submitsInFlight += submits.length;
-    this.#entriesSinceEnd += 1;
+    this.#entriesSinceFinish += 1;
     proposal.committed.then(
       () => {
         this.#inFlight -= 1;
         this.#submitsInFlight -= submits.length;
         for (const { resolve } of waiting) resolve(index);
-        this.#parts.turn.request();
+        this.#parts.proposalTrigger.request();
       },
       (cause: unknown) => {
         const error = new QueueError("outcome_unknown", "leadership was lost during the call", {
           cause,
         });
         for (const { reject } of waiting) reject(error);
-        this.#lose("a proposal was lost");
+        this.#abort("a proposal was lost");
       },
     );
   }
 
-  #lose(reason: string): void {
+  #abort(reason: string): void {
     if (this.#closed) return;
     // Commands that are not in an entry yet have definitely had no effect.
     this.close(new QueueError("not_leader", `the leader is closed: ${reason}`));

@@ -10,10 +10,10 @@ import { MAX_REMEMBERED_TYPES, TypeTable } from "../state/type-table.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 
 /** Time for every live node to attach to the leader. After that, a type without a handler is unknown. */
-const KNOWN_AFTER_MS = 1_500;
+const ATTACH_GRACE_MS = 1_500;
 
 /** Maximum types listed in a rejection. */
-const MAX_NAMED_TYPES = 20;
+const MAX_LISTED_TYPES = 20;
 
 /** Character comparisons per second for suggestions, so that a batch of bad names cannot stall the leader. */
 const SUGGESTION_BUDGET = 4_000_000;
@@ -27,7 +27,7 @@ const isType = (name: string): boolean => !name.startsWith(FALLBACK_PREFIX);
 
 export interface KnownTypesParts {
   readonly workers: Pick<WorkerDirectory, "handles" | "types">;
-  readonly remembered?: Pick<TypeRecorder, "has" | "names"> | undefined;
+  readonly recorded?: Pick<TypeRecorder, "has" | "names"> | undefined;
   /** Whether to accept types that no node handles. */
   readonly acceptUnknown: boolean;
   /** Monotonic time in milliseconds. */
@@ -53,36 +53,35 @@ export class KnownTypes {
   /** Calls waiting for more workers to attach. */
   readonly #waiting = new Set<() => void>();
   /** The time of the last detach, or the start of the term. */
-  #steadySinceMs: number;
+  #stableSinceMs: number;
   #closed = false;
   #catalog: Catalog | undefined;
 
   constructor(parts: KnownTypesParts) {
     this.#parts = parts;
-    this.#steadySinceMs = parts.monotonicMs();
+    this.#stableSinceMs = parts.monotonicMs();
   }
 
-  takes(type: string, queue = DEFAULT_QUEUE): boolean {
-    const { acceptUnknown, remembered, workers } = this.#parts;
-    if (acceptUnknown || remembered?.has(type) === true || workers.handles(type, queue))
-      return true;
-    return [fallbackRecord(), fallbackRecord(queue)].some((name) => remembered?.has(name) === true);
+  accepts(type: string, queue = DEFAULT_QUEUE): boolean {
+    const { acceptUnknown, recorded, workers } = this.#parts;
+    if (acceptUnknown || recorded?.has(type) === true || workers.handles(type, queue)) return true;
+    return [fallbackRecord(), fallbackRecord(queue)].some((name) => recorded?.has(name) === true);
   }
 
   /** Explains why a type is rejected, and lists the known types. */
-  whyNot(type: string): string {
+  rejectionMessage(type: string): string {
     const catalog = this.#currentCatalog();
     const { types } = catalog;
     catalog.budget -= type.length * catalog.characters;
-    const meant = catalog.budget >= 0 ? nearest(type, types) : undefined;
+    const suggestion = catalog.budget >= 0 ? nearest(type, types) : undefined;
     const remedy =
-      meant === undefined
+      suggestion === undefined
         ? "start a worker for it first"
-        : `did you mean ${JSON.stringify(meant)}?`;
-    const known = types.slice(0, MAX_NAMED_TYPES).join(", ");
-    const more = types.length > MAX_NAMED_TYPES ? ", …" : "";
-    const there = types.length === 0 ? "no types are known" : `known types: ${known}${more}`;
-    return `no active worker handles type ${JSON.stringify(type)}: ${there}; ${remedy}`;
+        : `did you mean ${JSON.stringify(suggestion)}?`;
+    const known = types.slice(0, MAX_LISTED_TYPES).join(", ");
+    const more = types.length > MAX_LISTED_TYPES ? ", …" : "";
+    const listing = types.length === 0 ? "no types are known" : `known types: ${known}${more}`;
+    return `no active worker handles type ${JSON.stringify(type)}: ${listing}; ${remedy}`;
   }
 
   /** A worker has attached. */
@@ -93,7 +92,7 @@ export class KnownTypes {
 
   /** A worker has detached, possibly only for a moment. */
   detached(): void {
-    this.#steadySinceMs = this.#parts.monotonicMs();
+    this.#stableSinceMs = this.#parts.monotonicMs();
   }
 
   /** Fails the waiting calls at the end of the term, because the next leader may know their types. */
@@ -106,23 +105,23 @@ export class KnownTypes {
    * Resolves once each type is either accepted or definitely unknown.
    * @throws QueueError "not_leader"
    */
-  async settled(items: readonly TypedSubmission[]): Promise<void> {
+  async waitForWorkers(items: readonly TypedSubmission[]): Promise<void> {
     const { monotonicMs } = this.#parts;
     const isAccepted = ({ type, queue = "", acceptsUnknownType }: TypedSubmission): boolean =>
-      acceptsUnknownType === true || this.takes(type, queue || DEFAULT_QUEUE);
+      acceptsUnknownType === true || this.accepts(type, queue || DEFAULT_QUEUE);
     while (!items.every(isAccepted)) {
       if (this.#closed) throw noLongerLeading();
-      const leftMs = this.#steadySinceMs + KNOWN_AFTER_MS - monotonicMs();
-      if (leftMs <= 0) return;
-      await this.#nextAttach(leftMs);
+      const remainingMs = this.#stableSinceMs + ATTACH_GRACE_MS - monotonicMs();
+      if (remainingMs <= 0) return;
+      await this.#nextAttach(remainingMs);
     }
   }
 
   #currentCatalog(): Catalog {
-    const { workers, remembered, monotonicMs } = this.#parts;
+    const { workers, recorded, monotonicMs } = this.#parts;
     const nowMs = monotonicMs();
     if (this.#catalog === undefined || nowMs >= this.#catalog.expiresAtMs) {
-      const types = [...new Set([...workers.types(), ...(remembered?.names() ?? [])])].sort();
+      const types = [...new Set([...workers.types(), ...(recorded?.names() ?? [])])].sort();
       const characters = types.reduce((sum, name) => sum + name.length, 0);
       this.#catalog = { types, characters, expiresAtMs: nowMs + 1_000, budget: SUGGESTION_BUDGET };
     }

@@ -10,7 +10,8 @@ import type { OperationTable } from "../state/operation-table.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import type { DrainTable } from "../state/drain-table.js";
 import type { TypeTable } from "../state/type-table.js";
-import type { DependentsReader } from "./dependents.js";
+import type { DeadlineReader } from "./deadline-monitor.js";
+import type { DependencyReader } from "./dependency-resolver.js";
 import type { CommandLog } from "./entry-proposer.js";
 import type { MemoryReader } from "./memory-monitor.js";
 import type { PendingLimits } from "../pending/pending-set.js";
@@ -18,10 +19,11 @@ import type { AttemptLines, AttemptProgress } from "../redis/apply/background-wr
 import type { Applier, CommittedLog, SnapshotRestorer } from "./redis-sync.js";
 import type { LossRules } from "../task/attempt-ending.js";
 import type { RetentionReader, RetentionSettings } from "./retention.js";
-import type { ResumableSuspensions } from "../state/resumable-suspensions.js";
+import { SPOKEN_VERSION } from "../state/mesh-version.js";
+import { ResumableSuspensions } from "../state/resumable-suspensions.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../../contract/input/define-task.js";
-import type { SubmissionReader } from "./known-tasks.js";
+import type { SubmissionReader } from "./deduplicator.js";
 import type { Seals } from "../../security/encryption/seals.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
@@ -48,9 +50,13 @@ export interface LeaderSettings {
 }
 
 export interface LeaderReader
-  extends BacklogReader, SubmissionReader, DependentsReader, RetentionReader, MemoryReader {
-  nextScheduledAtMs(): Promise<number | undefined>;
-}
+  extends
+    BacklogReader,
+    SubmissionReader,
+    DeadlineReader,
+    DependencyReader,
+    RetentionReader,
+    MemoryReader {}
 
 export interface LeaderLogger {
   info(fields: object, message: string): void;
@@ -103,7 +109,8 @@ export interface LeaderParts {
   /** The active mesh version. Default: the latest. */
   readonly version?: () => number;
   readonly random: () => number;
-  readonly refusal: (error: unknown) => SubmitTaskResult;
+  /** Converts an error into the result that the client receives. */
+  readonly toRejection: (error: unknown) => SubmitTaskResult;
   /** Stores the progress of running tasks. Default: it is discarded. */
   readonly keepProgress?: (all: readonly AttemptProgress[]) => void;
   /** Stores the log lines of handlers. Default: they are discarded. */
@@ -118,4 +125,17 @@ export interface LeaderParts {
    * leads.
    */
   readonly onLost: (reason: string) => void;
+}
+
+/** `LeaderParts` with the defaults that several components share. */
+export type ResolvedLeaderParts = LeaderParts &
+  Required<Pick<LeaderParts, "monotonicMs" | "version" | "suspensions">>;
+
+export function withDefaults(parts: LeaderParts): ResolvedLeaderParts {
+  return {
+    ...parts,
+    monotonicMs: parts.monotonicMs ?? (() => performance.now()),
+    version: parts.version ?? (() => SPOKEN_VERSION),
+    suspensions: parts.suspensions ?? new ResumableSuspensions(parts.table),
+  };
 }

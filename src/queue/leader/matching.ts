@@ -9,7 +9,7 @@ import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 
 /** The result of matching, with one command per node that got work. */
-export interface Decision {
+export interface MatchResult {
   readonly assigns: readonly AssignCommand[];
   /** The candidate nodes and their remaining slots. */
   readonly openings: readonly Opening[];
@@ -19,7 +19,7 @@ export interface Decision {
   readonly overdue: readonly string[];
 }
 
-const NOTHING: Decision = { assigns: [], openings: [], opensAtMs: Infinity, overdue: [] };
+const NO_MATCHES: MatchResult = { assigns: [], openings: [], opensAtMs: Infinity, overdue: [] };
 
 /**
  * Assigns up to `limit` tasks: the most urgent first, each to the node that the policy picks among
@@ -38,26 +38,26 @@ export function matchTasks(
   atMs: number,
   credit?: PrefetchCredit,
   affinity?: Pick<Affinity, "workerOf">,
-): Decision {
-  if (pending.size === 0) return NOTHING;
+): MatchResult {
+  if (pending.size === 0) return NO_MATCHES;
   const byNode = new Map<string, Assignment[]>();
   const overdue: string[] = [];
   let opensAtMs = Infinity;
-  let left = limit;
+  let remaining = limit;
 
-  const fill = (open: readonly Opening[], narrow?: (task: PendingTask) => void): void => {
+  const fill = (open: readonly Opening[], limitCredit?: (task: PendingTask) => void): void => {
     if (open.length === 0) return;
     const openings = new QueueOpenings(open, policy);
     const runnable = (need: QueuedNeed): boolean => openings.has(need);
     const accept =
-      narrow &&
+      limitCredit &&
       ((task: PendingTask): boolean => {
-        narrow(task);
+        limitCredit(task);
         return runnable(task);
       });
-    const turn = pending.turn(atMs);
-    for (; left > 0 && openings.freeSlots > 0; left -= 1) {
-      const task = turn.take(runnable, accept);
+    const round = pending.startRound(atMs);
+    for (; remaining > 0 && openings.freeSlots > 0; remaining -= 1) {
+      const task = round.take(runnable, accept);
       if (task === undefined) break;
       const preferred = affinity?.workerOf(task);
       const isFree = preferred !== undefined && preferred.running < preferred.hello.concurrency;
@@ -70,16 +70,16 @@ export function matchTasks(
       if (assignments === undefined) byNode.set(id, [assignment]);
       else assignments.push(assignment);
     }
-    overdue.push(...turn.overdue);
-    opensAtMs = Math.min(opensAtMs, turn.opensAtMs);
+    overdue.push(...round.overdue);
+    opensAtMs = Math.min(opensAtMs, round.opensAtMs);
   };
 
   const openings = workers.openings(policy);
   fill(openings);
-  // A turn that finds overdue tasks may stop before every free slot is filled.
+  // A round that finds overdue tasks may stop before every free slot is filled.
   if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {
-    const ahead = workers.openings(policy, (worker) => credit.of(worker, atMs));
-    fill(ahead, narrowing(ahead, credit, atMs));
+    const prefetchOpenings = workers.openings(policy, (worker) => credit.of(worker, atMs));
+    fill(prefetchOpenings, creditLimiter(prefetchOpenings, credit, atMs));
   }
   for (const nodeId of byNode.keys()) {
     const worker = workers.get(nodeId);
@@ -89,7 +89,7 @@ export function matchTasks(
   const assigns = [...byNode].map(([nodeId, assignments]) => ({
     nodeId,
     assignments,
-    leaseMs: workers.askedLeaseMs(nodeId),
+    leaseMs: workers.requestedLeaseMs(nodeId),
   }));
   return { assigns, openings, opensAtMs, overdue };
 }
@@ -98,7 +98,7 @@ export function matchTasks(
  * Reduces the credit in `openings` to what the next task permits. If that task needs a real slot, the workers
  * that can run it get nothing further: prefetching past it would keep their slots full and starve it.
  */
-function narrowing(
+function creditLimiter(
   openings: readonly Opening[],
   credit: PrefetchCredit,
   atMs: number,
@@ -106,19 +106,19 @@ function narrowing(
   let previous: PendingTask | undefined;
   return (task) => {
     const isAllowed = credit.allows(task, atMs);
-    if (isAllowed && previous !== undefined && isSameNeed(task, previous)) return;
+    if (isAllowed && previous !== undefined && hasSameRequirements(task, previous)) return;
     previous = task;
     for (const opening of openings) {
       const { worker, freeSlots } = opening;
       if (!takesQueue(worker, task.queue) || !fits(worker, task.type, task.requires)) continue;
       opening.freeSlots = isAllowed
-        ? Math.min(freeSlots, credit.roomFor(worker, task.type, atMs))
+        ? Math.min(freeSlots, credit.capacityFor(worker, task.type, atMs))
         : 0;
     }
   };
 }
 
-function isSameNeed(a: QueuedNeed, b: QueuedNeed): boolean {
+function hasSameRequirements(a: QueuedNeed, b: QueuedNeed): boolean {
   if (a.type !== b.type || a.queue !== b.queue || a.requires.length !== b.requires.length)
     return false;
   return a.requires.every((label, at) => label === b.requires[at]);

@@ -1,7 +1,7 @@
 // Tracks how full Redis is. Committed entries are applied even over maxmemory, because the entries that
 // free memory are behind them in the log. The limit is enforced before the log, on new submissions.
 import type { RedisMemory } from "../redis/memory.js";
-import type { CountedLog } from "./counted-log.js";
+import type { MeteredLog } from "./metered-log.js";
 
 const REFRESH_MS = 1_000;
 /** A burst of large tasks can fill Redis between two timed readings. */
@@ -11,7 +11,7 @@ export interface MemoryReader {
   memory(): Promise<RedisMemory | undefined>;
 }
 
-type LogBytes = Pick<CountedLog, "appliedBytes" | "unappliedBytes">;
+type LogBytes = Pick<MeteredLog, "appliedBytes" | "unappliedBytes">;
 
 export class MemoryMonitor {
   readonly #reader: MemoryReader;

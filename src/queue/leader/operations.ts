@@ -26,7 +26,7 @@ export interface OperationsParts {
 }
 
 /** The outcome of an operation, from this try or an earlier one. */
-export interface Operated {
+export interface OperationResult {
   readonly known: KnownOperation;
   /** Whether this try was the one that took effect. */
   readonly isFirst: boolean;
@@ -49,10 +49,10 @@ export class Operations {
     operation: Operation | undefined,
     kind: NonNullable<Command["kind"]>,
     note: Uint8Array = Buffer.alloc(0),
-  ): Promise<Operated> {
-    const operated = await this.#propose(operation, { kind }, note);
-    if (operated.known.refused) throw rejectionOf(operated.known);
-    return operated;
+  ): Promise<OperationResult> {
+    const result = await this.#propose(operation, { kind }, note);
+    if (result.known.refused) throw rejectionOf(result.known);
+    return result;
   }
 
   /**
@@ -60,13 +60,13 @@ export class Operations {
    * If an earlier try succeeded, returns its outcome.
    * @throws the error, or an earlier try's error
    */
-  async refuse(operation: Operation | undefined, error: QueueError): Promise<Operated> {
+  async reject(operation: Operation | undefined, error: QueueError): Promise<OperationResult> {
     const { code, message, field = "" } = error;
     const problem = { code, message, field, httpStatus: 0, retryAfterMs: 0, logTimeMs: 0 };
     const note = Problem.encode(problem).finish();
-    const operated = await this.#propose(operation, undefined, note);
-    if (operated.known.refused) throw rejectionOf(operated.known);
-    return operated;
+    const result = await this.#propose(operation, undefined, note);
+    if (result.known.refused) throw rejectionOf(result.known);
+    return result;
   }
 
   /** The log time. No committed entry has a later one. */
@@ -77,14 +77,14 @@ export class Operations {
   /** Whether no earlier try has taken effect. @throws QueueError "invalid_field", "expired" */
   isNew(operation: Operation | undefined): boolean {
     const nowMs = this.#parts.now();
-    const { id, expiresAtMs } = checked(operation, nowMs);
+    const { id, expiresAtMs } = validate(operation, nowMs);
     if ((this.#parts.table.get(id)?.untilMs ?? 0) > nowMs) return false;
     if (expiresAtMs <= nowMs) throw expired(expiresAtMs, nowMs);
     return true;
   }
 
   /** Runs one of the several commands of a call, as an operation of its own. */
-  runPart(kind: NonNullable<Command["kind"]>): Promise<Operated> {
+  runPart(kind: NonNullable<Command["kind"]>): Promise<OperationResult> {
     const expiresAtMs = this.#parts.now() + PART_LIFETIME_MS;
     return this.run({ id: randomUUID(), expiresAtMs, fingerprint: "" }, kind);
   }
@@ -93,15 +93,15 @@ export class Operations {
     operation: Operation | undefined,
     command: Command | undefined,
     note: Uint8Array,
-  ): Promise<Operated> {
+  ): Promise<OperationResult> {
     const { table, proposer, admission, now } = this.#parts;
-    const asked = checked(operation, now());
+    const validated = validate(operation, now());
     admission.admitOperation();
     const bytes = Buffer.from(note);
-    const index = await proposer.operate({ operation: asked, command, note: bytes });
-    const known = table.get(asked.id);
-    if (known === undefined) throw expired(asked.expiresAtMs, now());
-    if (known.fingerprint !== asked.fingerprint) {
+    const index = await proposer.operate({ operation: validated, command, note: bytes });
+    const known = table.get(validated.id);
+    if (known === undefined) throw expired(validated.expiresAtMs, now());
+    if (known.fingerprint !== validated.fingerprint) {
       const message =
         "this Idempotency-Key or operation.id was already used for a different request: use another one";
       throw new QueueError("key_reused", message);
@@ -111,17 +111,17 @@ export class Operations {
 }
 
 /** @throws QueueError "invalid_field", "expired" */
-function checked(operation: Operation | undefined, nowMs: number): Operation {
+function validate(operation: Operation | undefined, nowMs: number): Operation {
   requireThat(operation !== undefined, "operation", "is missing");
-  if (operation === undefined) throw new Error("an operation that is missing is refused");
+  if (operation === undefined) throw new Error("unreachable: the operation is missing");
   const { id, expiresAtMs, fingerprint } = operation;
   requireThat(isOperationId(id), "operation.id", OPERATION_ID_RULE);
   const isShort = fingerprint.length <= MAX_FINGERPRINT_LENGTH;
   const shortRule = `must have at most ${MAX_FINGERPRINT_LENGTH} characters`;
   requireThat(isShort, "operation.fingerprint", shortRule);
-  const isDated = expiresAtMs > 0;
+  const hasExpiry = expiresAtMs > 0;
   requireThat(
-    isDated,
+    hasExpiry,
     "operation.expiresAtMs",
     "is missing: set the time at which the operation expires",
   );

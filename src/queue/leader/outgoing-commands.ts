@@ -16,7 +16,7 @@ import { errorLength } from "../../contract/error-size.js";
 
 /** Limits per entry. Several entries must fit in one append message. */
 const MAX_SUBMITS = 2_000;
-const MAX_ENDINGS = 2_000;
+const MAX_ATTEMPT_ENDS = 2_000;
 const MAX_STEPS = 2_000;
 /** Client operations. */
 const MAX_OPERATIONS = 2_000;
@@ -24,9 +24,9 @@ const MAX_OPERATIONS = 2_000;
 const MAX_FIRES = 500;
 /** Other commands. Their producers limit their size. */
 const MAX_OTHERS = 16;
-const MAX_TEXT = 512 * 1024;
-/** Text of results and errors that may wait for an entry before assignment pauses. */
-const MAX_WAITING_RESULT_TEXT = 2 * MAX_TEXT;
+const MAX_TEXT_LENGTH = 512 * 1024;
+/** Total length of the results and errors that may wait for an entry before assignment pauses. */
+const MAX_WAITING_RESULT_LENGTH = 2 * MAX_TEXT_LENGTH;
 
 /** The contents of one entry. */
 export interface Outgoing {
@@ -40,12 +40,12 @@ export interface Outgoing {
   readonly operations: readonly OperateCommand[];
   /** Other commands, passed through unchanged. */
   readonly others: readonly Command[];
-  readonly waiting: readonly Waiting[];
+  readonly waiting: readonly Resolvers[];
 }
 
 export class OutgoingCommands {
   readonly #submissions = new WaitingItems<TaskDefinition>();
-  /** Submissions and steps are limited by the intake. */
+  /** Submissions and steps are limited by `FlowController`. */
   readonly #steps = new WaitingItems<StepWrite>();
   /** Bounded by the mesh's slots, because each running attempt ends only once. */
   #finishes: Finish[] = [];
@@ -58,14 +58,14 @@ export class OutgoingCommands {
   #fires: Fire[] = [];
 
   get empty(): boolean {
-    return this.#finishes.length === 0 && this.#isEmptyButForFinishes;
+    return this.#finishes.length === 0 && this.#isEmptyExceptFinishes;
   }
 
   get hasOnlyFinishes(): boolean {
-    return this.#finishes.length > 0 && this.#isEmptyButForFinishes;
+    return this.#finishes.length > 0 && this.#isEmptyExceptFinishes;
   }
 
-  get #isEmptyButForFinishes(): boolean {
+  get #isEmptyExceptFinishes(): boolean {
     return (
       this.#submissions.count === 0 &&
       this.#steps.count === 0 &&
@@ -78,8 +78,8 @@ export class OutgoingCommands {
 
   /** Whether results arrive faster than the log accepts them. */
   get hasResultBacklog(): boolean {
-    const text = this.#finishes.reduce((sum, finish) => sum + textOfFinish(finish), 0);
-    return text > MAX_WAITING_RESULT_TEXT;
+    const totalLength = this.#finishes.reduce((sum, finish) => sum + finishLength(finish), 0);
+    return totalLength > MAX_WAITING_RESULT_LENGTH;
   }
 
   /** Operations that wait for an entry. */
@@ -130,12 +130,12 @@ export class OutgoingCommands {
   /**
    * Takes what fits in one entry, oldest first.
    *
-   * @param mostSubmits maximum tasks submitted by clients
+   * @param maxSubmits maximum tasks submitted by clients
    */
-  take(mostSubmits: number): Outgoing {
-    const most = Math.min(mostSubmits, MAX_SUBMITS);
-    const submitted = this.#submissions.take(most, MAX_TEXT, textOfTask);
-    const steps = this.#steps.take(MAX_STEPS, MAX_TEXT, textOfStep);
+  take(maxSubmits: number): Outgoing {
+    const maxCount = Math.min(maxSubmits, MAX_SUBMITS);
+    const submitted = this.#submissions.take(maxCount, MAX_TEXT_LENGTH, taskLength);
+    const steps = this.#steps.take(MAX_STEPS, MAX_TEXT_LENGTH, stepLength);
     const fires = this.#takeFires();
     const operations = this.#takeOperations();
     const others = this.#others.splice(0, MAX_OTHERS);
@@ -143,7 +143,7 @@ export class OutgoingCommands {
       submits: [...submitted.items, ...fires.map(({ task }) => task)],
       steps: steps.items,
       finishes: this.#takeFinishes(),
-      releases: takeWithin(this.#releases, MAX_ENDINGS, textOfRelease),
+      releases: takeWithin(this.#releases, MAX_ATTEMPT_ENDS, releaseLength),
       operations: operations.map(({ value }) => value),
       fires: fires.map(({ command }) => command),
       others: others.map(({ value }) => value),
@@ -169,11 +169,11 @@ export class OutgoingCommands {
   }
 
   #takeFires(): Fire[] {
-    return takeWithin(this.#fires, MAX_FIRES, ({ task }) => textOfTask(task));
+    return takeWithin(this.#fires, MAX_FIRES, ({ task }) => taskLength(task));
   }
 
   #takeFinishes(): Finish[] {
-    return takeWithin(this.#finishes, MAX_ENDINGS, textOfFinish);
+    return takeWithin(this.#finishes, MAX_ATTEMPT_ENDS, finishLength);
   }
 
   /** A change of a schedule waits for its occurrences, which would otherwise run uncounted or after a pause. */
@@ -184,7 +184,7 @@ export class OutgoingCommands {
     });
     if (blockedAt === 0) return [];
     const maxCount = blockedAt < 0 ? MAX_OPERATIONS : Math.min(blockedAt, MAX_OPERATIONS);
-    return takeWithin(this.#operations, maxCount, ({ value }) => textOfOperation(value));
+    return takeWithin(this.#operations, maxCount, ({ value }) => operationLength(value));
   }
 }
 
@@ -220,7 +220,7 @@ function schedulesChangedBy({ command }: OperateCommand): readonly (string | und
 }
 
 /** Total length of the task's client-supplied fields. */
-function textOfTask(task: TaskDefinition): number {
+function taskLength(task: TaskDefinition): number {
   const { data, type, requires, idempotencyKey, traceparent, uniqueKey, after } = task;
   const scope = task.adoptsWithin?.queues ?? [];
   const names = [...requires, ...after, ...scope].reduce((sum, name) => sum + name.length, 0);
@@ -234,56 +234,57 @@ function textOfTask(task: TaskDefinition): number {
   );
 }
 
-export function textOfStep({ taskId, name, value }: StepWrite): number {
+export function stepLength({ taskId, name, value }: StepWrite): number {
   return taskId.length + name.length + value.length;
 }
 
-function textOfRelease({ suspension }: Release): number {
+function releaseLength({ suspension }: Release): number {
   return suspension === undefined ? 0 : [...suspension.sleeps, ...suspension.events].join().length;
 }
 
 /** Length of what the handler returned or threw. */
-function textOfFinish({ outcome }: Finish): number {
+function finishLength({ outcome }: Finish): number {
   if (outcome === undefined) return 0;
   if (outcome.$case === "completed") return outcome.value.length;
   return errorLength(outcome.value.error);
 }
 
 /** Total length of the operation's client-supplied fields. */
-function textOfOperation({ operation, command, note }: OperateCommand): number {
-  const own = (operation?.id.length ?? 0) + (operation?.fingerprint.length ?? 0) + note.length;
+function operationLength({ operation, command, note }: OperateCommand): number {
+  const baseLength =
+    (operation?.id.length ?? 0) + (operation?.fingerprint.length ?? 0) + note.length;
   const kind = command?.kind;
   switch (kind?.$case) {
     case "cancel":
     case "retry":
     case "drop":
-      return kind.value.taskIds.reduce((sum, id) => sum + id.length, own);
+      return kind.value.taskIds.reduce((sum, id) => sum + id.length, baseLength);
     case "edit":
-      return own + (kind.value.data?.length ?? 0);
+      return baseLength + (kind.value.data?.length ?? 0);
     case "putSchedule":
-      return own + textOfPut(kind.value);
+      return baseLength + scheduleLength(kind.value);
     case "syncSchedules":
       return kind.value.puts.reduce(
-        (sum, put) => sum + textOfPut(put),
-        own + kind.value.deletedNames.join().length,
+        (sum, put) => sum + scheduleLength(put),
+        baseLength + kind.value.deletedNames.join().length,
       );
     default:
-      return own;
+      return baseLength;
   }
 }
 
-function textOfPut({ schedule }: PutScheduleCommand): number {
+function scheduleLength({ schedule }: PutScheduleCommand): number {
   if (schedule?.task === undefined) return 0;
-  return schedule.name.length + schedule.cron.length + textOfTask(schedule.task);
+  return schedule.name.length + schedule.cron.length + taskLength(schedule.task);
 }
 
 /** Takes the oldest items within `maxCount` and MAX_TEXT, but at least one. */
-function takeWithin<T>(queue: T[], maxCount: number, textOf: (one: T) => number): T[] {
+function takeWithin<T>(queue: T[], maxCount: number, lengthOf: (item: T) => number): T[] {
   let taken = 0;
-  let text = 0;
-  for (const one of queue) {
-    text += textOf(one);
-    if (taken > 0 && (taken >= maxCount || text > MAX_TEXT)) break;
+  let totalLength = 0;
+  for (const item of queue) {
+    totalLength += lengthOf(item);
+    if (taken > 0 && (taken >= maxCount || totalLength > MAX_TEXT_LENGTH)) break;
     taken += 1;
   }
   return queue.splice(0, taken);
@@ -295,7 +296,7 @@ function takeWithin<T>(queue: T[], maxCount: number, textOf: (one: T) => number)
 export interface TakenItems<Item> {
   readonly items: readonly Item[];
   /** The callers whose last item was taken. */
-  readonly waiting: readonly Waiting[];
+  readonly waiting: readonly Resolvers[];
 }
 
 class WaitingItems<Item> {
@@ -316,19 +317,19 @@ class WaitingItems<Item> {
   }
 
   /**
-   * Takes the oldest items, up to `most` items and `mostText` characters. The first item may exceed `mostText`.
+   * Takes the oldest items, up to `maxCount` items and `maxLength` characters. The first item may exceed `maxLength`.
    *
-   * @param textOf the length of an item's client-supplied fields
+   * @param lengthOf the length of an item's client-supplied fields
    */
-  take(most: number, mostText: number, textOf: (item: Item) => number): TakenItems<Item> {
+  take(maxCount: number, maxLength: number, lengthOf: (item: Item) => number): TakenItems<Item> {
     const items: Item[] = [];
-    const waiting: Waiting[] = [];
-    let text = 0;
+    const waiting: Resolvers[] = [];
+    let totalLength = 0;
     for (const { value, waiting: caller } of this.#calls) {
-      while (this.#taken < value.length && items.length < most) {
+      while (this.#taken < value.length && items.length < maxCount) {
         const item = value[this.#taken] as Item;
-        text += textOf(item);
-        if (text > mostText && items.length > 0) break;
+        totalLength += lengthOf(item);
+        if (totalLength > maxLength && items.length > 0) break;
         items.push(item);
         this.#taken += 1;
       }
@@ -344,31 +345,31 @@ class WaitingItems<Item> {
   /** Rejects all waiting calls. The outcome of a partly proposed call is unknown. */
   rejectAll(error: unknown): void {
     const calls = this.#calls;
-    const isInPart = this.#taken > 0;
+    const isPartlyProposed = this.#taken > 0;
     this.#calls = [];
     this.#taken = 0;
     this.#count = 0;
     for (const [at, { waiting }] of calls.entries()) {
-      waiting.reject(at === 0 && isInPart ? inPart(error) : error);
+      waiting.reject(at === 0 && isPartlyProposed ? partlyProposedError(error) : error);
     }
   }
 }
 
-function inPart(cause: unknown): QueueError {
+function partlyProposedError(cause: unknown): QueueError {
   return new QueueError("outcome_unknown", "leadership was lost when some of the tasks were sent", {
     cause,
   });
 }
 
 /** A caller waiting for the index at which its command commits. */
-export interface Waiting {
+export interface Resolvers {
   readonly resolve: (index: number) => void;
   readonly reject: (error: unknown) => void;
 }
 
 export interface Waiter<T> {
   readonly value: T;
-  readonly waiting: Waiting;
+  readonly waiting: Resolvers;
 }
 
 /** Enqueues `value`, and resolves with the index at which it commits. */

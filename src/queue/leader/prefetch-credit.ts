@@ -1,4 +1,5 @@
-// Decides how many tasks, and which, a worker is assigned beyond its slots. See decision 25.
+// Decides how many tasks, and which, a worker is assigned beyond its slots.
+// See docs/internals/decisions/0025-prefetch.md.
 import {
   MAX_PREFETCH,
   PREFETCH_WAIT_MS,
@@ -63,7 +64,7 @@ export class PrefetchCredit {
   }
 
   /** How many more tasks of this type the worker could start in time. Zero if the type is long or new to it. */
-  roomFor(worker: Candidate, type: string, nowMs: number): number {
+  capacityFor(worker: Candidate, type: string, nowMs: number): number {
     const runMs = worker.pace.meanMs(type) ?? Infinity;
     if (runMs > MAX_RUN_MS) return 0;
     // Too short to measure: only the earned credit applies.

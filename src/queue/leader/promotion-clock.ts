@@ -6,7 +6,7 @@ export class PromotionClock {
   readonly #now: () => number;
   readonly #onDue: () => void;
   #nextMs: number | undefined;
-  #underWay = false;
+  #isInFlight = false;
   #timer: NodeJS.Timeout | undefined;
   #stopped = false;
 
@@ -28,8 +28,8 @@ export class PromotionClock {
 
   /** Whether to propose a promotion now. Returns true only once until `promoted` is called. */
   take(nowMs: number): boolean {
-    if (this.#underWay || this.#nextMs === undefined || this.#nextMs > nowMs) return false;
-    this.#underWay = true;
+    if (this.#isInFlight || this.#nextMs === undefined || this.#nextMs > nowMs) return false;
+    this.#isInFlight = true;
     this.#nextMs = undefined;
     return true;
   }
@@ -40,7 +40,7 @@ export class PromotionClock {
    * @param nextMs when the next scheduled task is due, according to Redis
    */
   promoted(nextMs: number | undefined): void {
-    this.#underWay = false;
+    this.#isInFlight = false;
     if (nextMs !== undefined) this.expect(nextMs);
     this.#arm();
   }
@@ -55,7 +55,7 @@ export class PromotionClock {
 
   #arm(): void {
     clearTimeout(this.#timer);
-    if (this.#stopped || this.#underWay || this.#nextMs === undefined) return;
+    if (this.#stopped || this.#isInFlight || this.#nextMs === undefined) return;
     this.#timer = setTimeout(
       () => {
         if (this.#nextMs !== undefined && this.#nextMs > this.#now()) this.#arm();

@@ -10,9 +10,10 @@ import type { ScheduleTable } from "../state/schedule-table.js";
 import { pendingFromRedis } from "../task/pending-task.js";
 import type { Affinity } from "./affinity.js";
 import type { Backlog } from "./backlog.js";
-import type { CountedLog } from "./counted-log.js";
-import type { Dependents } from "./dependents.js";
-import type { EndOfTurn } from "./end-of-turn.js";
+import type { MeteredLog } from "./metered-log.js";
+import type { DeadlineMonitor } from "./deadline-monitor.js";
+import type { DependencyResolver } from "./dependency-resolver.js";
+import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { SpeculativeState } from "./speculative-state.js";
 import type { LeaderLogger, LeaderReader } from "./leader-parts.js";
@@ -20,11 +21,12 @@ import type { MemoryMonitor } from "./memory-monitor.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { CommittedLog, RedisSyncEvents, SyncState } from "./redis-sync.js";
 import type { Retention } from "./retention.js";
+import type { UniqueKeyOutcomes } from "./unique-key-outcomes.js";
 
 /** How long to wait for Redis to apply a committed entry. */
-const REACH_MS = 2_000;
+const APPLY_TIMEOUT_MS = 2_000;
 
-interface Waiting {
+interface Waiter {
   readonly index: number;
   readonly settle: (isReached: boolean) => void;
 }
@@ -32,21 +34,23 @@ interface Waiting {
 export interface RedisProgressParts {
   /** The term's first entry. Redis is not trusted until it has applied it. */
   readonly startIndex: number;
-  readonly log: CountedLog;
+  readonly log: MeteredLog;
   readonly committedLog: Pick<CommittedLog, "appliedIndex">;
   readonly reader: LeaderReader;
   readonly definitions: DefinitionCache;
   readonly pending: PendingSet;
   readonly backlog: Backlog;
-  readonly affinity?: Pick<Affinity, "holds">;
+  readonly affinity?: Pick<Affinity, "tryHold">;
   readonly speculativeState: SpeculativeState;
   readonly promotions: PromotionClock;
-  readonly dependents: Dependents;
+  readonly uniqueKeyOutcomes: UniqueKeyOutcomes;
+  readonly deadlines: DeadlineMonitor;
+  readonly dependencies: DependencyResolver;
   readonly retention: Retention;
   readonly schedules: ScheduleTable;
   readonly proposer: EntryProposer;
   readonly memory: MemoryMonitor;
-  readonly turn: EndOfTurn;
+  readonly proposalTrigger: CoalescingTrigger;
   /** Receives each new outcome. */
   readonly onOutcome?: (outcome: ApplyOutcome) => void;
   /** Redis has applied more entries. */
@@ -67,9 +71,9 @@ export class RedisProgress implements RedisSyncEvents {
   #trustedFrom: number;
   /** The last known applied index of Redis. */
   #redisIndex = 0;
-  #state: SyncState = { kind: "in-step" };
+  #state: SyncState = { kind: "in-sync" };
   /** Bounded by the submissions in flight. */
-  readonly #waiting = new Set<Waiting>();
+  readonly #waiters = new Set<Waiter>();
   #closed = false;
   #caughtUp: Promise<void> | undefined;
   /** Ends the wait of `caughtUp` for the rest of the term. */
@@ -84,7 +88,7 @@ export class RedisProgress implements RedisSyncEvents {
       table: parts.schedules,
       reader: parts.reader,
       proposer: parts.proposer,
-      reached: async (index) => this.#state.kind === "in-step" && this.reached(index),
+      reached: async (index) => this.#state.kind === "in-sync" && this.reached(index),
     });
   }
 
@@ -97,8 +101,8 @@ export class RedisProgress implements RedisSyncEvents {
    * @throws RedisUnavailable unless it has everything that earlier leaders acknowledged
    */
   readableIndex(): number {
-    if (this.#state.kind !== "in-step") throw new RedisUnavailable(this.#state.reason);
-    if (!this.#parts.backlog.open) throw new RedisUnavailable("it is catching up");
+    if (this.#state.kind !== "in-sync") throw new RedisUnavailable(this.#state.reason);
+    if (!this.#parts.backlog.isLoaded) throw new RedisUnavailable("it is catching up");
     return this.#redisIndex;
   }
 
@@ -110,19 +114,19 @@ export class RedisProgress implements RedisSyncEvents {
     return new Promise((resolve) => {
       const settle = (isReached: boolean): void => {
         clearTimeout(timer);
-        this.#waiting.delete(waiting);
+        this.#waiters.delete(waiter);
         resolve(isReached);
       };
-      const timer = setTimeout(() => settle(false), REACH_MS + (slackMs?.() ?? 0));
-      const waiting = { index, settle };
-      this.#waiting.add(waiting);
+      const timer = setTimeout(() => settle(false), APPLY_TIMEOUT_MS + (slackMs?.() ?? 0));
+      const waiter = { index, settle };
+      this.#waiters.add(waiter);
     });
   }
 
   /** Resolves when Redis is first read in this term or turns out to be unavailable, within two seconds. */
   caughtUp(): Promise<void> {
     return (this.#caughtUp ??= new Promise((resolve) => {
-      const timer = setTimeout(resolve, REACH_MS);
+      const timer = setTimeout(resolve, APPLY_TIMEOUT_MS);
       this.#endCatchUp = () => {
         clearTimeout(timer);
         resolve();
@@ -134,34 +138,37 @@ export class RedisProgress implements RedisSyncEvents {
   close(): void {
     this.#closed = true;
     this.#endCatchUp();
-    for (const { settle } of this.#waiting) settle(false);
+    for (const { settle } of this.#waiters) settle(false);
   }
 
   onState(state: SyncState): void {
     const { backlog, logger } = this.#parts;
     const { kind } = this.#state;
     this.#state = state;
-    if (state.kind !== "in-step") {
+    if (state.kind !== "in-sync") {
       backlog.invalidate();
       this.#endCatchUp();
     }
     if (state.kind === kind) return;
-    if (state.kind === "in-step") logger.info({}, "Redis is in sync with the log");
+    if (state.kind === "in-sync") logger.info({}, "Redis is in sync with the log");
     else logger.warn({ reason: state.reason }, "Redis is behind the log");
   }
 
   async onProgress(redisIndex: number, outcomes: readonly ApplyOutcome[]): Promise<boolean> {
-    const { log, speculativeState, retention, dependents, pending, turn } = this.#parts;
+    const { log, speculativeState, pending, proposalTrigger } = this.#parts;
+    const { retention, uniqueKeyOutcomes, deadlines, dependencies } = this.#parts;
     this.#redisIndex = redisIndex;
-    for (const { index, settle } of this.#waiting) if (index <= redisIndex) settle(true);
+    for (const { index, settle } of this.#waiters) if (index <= redisIndex) settle(true);
     log.redisReached(redisIndex);
     this.#parts.onApplied?.();
     this.#parts.memory.entriesApplied();
-    this.#learnAll(redisIndex, outcomes);
+    this.#handleOutcomes(redisIndex, outcomes);
     // This must follow the outcomes, because a later entry in the batch may supersede one of them.
     const hasPromoted = speculativeState.redisReached(redisIndex);
     retention.redisReached(redisIndex);
-    dependents.redisReached(redisIndex);
+    uniqueKeyOutcomes.redisReached(redisIndex);
+    deadlines.redisReached(redisIndex);
+    dependencies.redisReached(redisIndex);
     if (this.#closed || redisIndex < this.#trustedFrom) return true;
     try {
       await this.#read(redisIndex, hasPromoted);
@@ -170,41 +177,44 @@ export class RedisProgress implements RedisSyncEvents {
       this.#parts.backlog.invalidate();
       return false;
     } finally {
-      if (pending.size > 0) turn.request();
+      if (pending.size > 0) proposalTrigger.request();
     }
     return true;
   }
 
   async #read(redisIndex: number, hasPromoted: boolean): Promise<void> {
-    const { backlog, committedLog, dependents, promotions, reader } = this.#parts;
+    const { backlog, committedLog, deadlines, dependencies, promotions, reader } = this.#parts;
     await this.occurrences.resolve(redisIndex);
-    const isOpening = !backlog.open;
-    const entriesWait = (): boolean => this.#closed || committedLog.appliedIndex() > redisIndex;
-    await backlog.supply(redisIndex, entriesWait);
-    if (isOpening) {
+    const isFirstRead = !backlog.isLoaded;
+    const hasUnappliedEntries = (): boolean =>
+      this.#closed || committedLog.appliedIndex() > redisIndex;
+    await backlog.refill(redisIndex, hasUnappliedEntries);
+    if (isFirstRead) {
       this.#endCatchUp();
-      await dependents.opened();
+      deadlines.refresh();
+      await dependencies.reload();
     }
-    if (hasPromoted || isOpening) {
+    if (hasPromoted || isFirstRead) {
       const nextMs = await reader.reflecting(redisIndex, () => reader.nextScheduledAtMs());
       promotions.promoted(nextMs);
     }
   }
 
-  #learnAll(redisIndex: number, outcomes: readonly ApplyOutcome[]): void {
+  #handleOutcomes(redisIndex: number, outcomes: readonly ApplyOutcome[]): void {
     const trustedBefore = this.#trustedFrom;
     for (const outcome of outcomes) {
-      if (outcome.index > trustedBefore) this.#learn(outcome);
+      if (outcome.index > trustedBefore) this.#handleOutcome(outcome);
       this.#trustedFrom = Math.max(this.#trustedFrom, outcome.index);
     }
     this.#trustedFrom = Math.max(this.#trustedFrom, redisIndex);
   }
 
   /** Processes what only Redis knows, such as tasks that became pending, duplicates and contradictions. */
-  #learn(outcome: ApplyOutcome): void {
-    const { speculativeState, pending, dependents, definitions, logger } = this.#parts;
+  #handleOutcome(outcome: ApplyOutcome): void {
+    const { speculativeState, pending, uniqueKeyOutcomes, definitions, logger } = this.#parts;
     const retried = outcome.retried.flatMap((one) => (one.result === "pending" ? one.task : []));
-    dependents.learn(outcome);
+    uniqueKeyOutcomes.handleOutcome(outcome);
+    this.#parts.dependencies.handleOutcome(outcome);
     this.#parts.onOutcome?.(outcome);
     if (outcome.wakeAtMs !== undefined) this.#parts.promotions.expect(outcome.wakeAtMs);
     for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);
@@ -214,15 +224,15 @@ export class RedisProgress implements RedisSyncEvents {
     for (const task of [...outcome.promoted, ...retried.filter((one) => !isCancelled(one))]) {
       if (speculativeState.isTakenSince(task.id, outcome.index)) continue;
       const promoted = pendingFromRedis(task);
-      if (this.#parts.affinity?.holds(promoted) === true) this.#parts.turn.request();
+      if (this.#parts.affinity?.tryHold(promoted) === true) this.#parts.proposalTrigger.request();
       else pending.add(promoted, outcome.index);
     }
     for (const { id } of outcome.duplicates) {
-      const bySequence = pending.get(id)?.sequence ?? 0;
-      if (bySequence >= taskSequence(outcome.index, 0)) pending.remove(id);
+      const sequence = pending.get(id)?.sequence ?? 0;
+      if (sequence >= taskSequence(outcome.index, 0)) pending.remove(id);
       // A schedule occurrence is skipped if another task holds its key, so that duplicate is expected.
       const { schedule = "" } = definitions.get(id) ?? {};
-      if (schedule !== "" || dependents.decisions.isOpen(id)) continue;
+      if (schedule !== "" || uniqueKeyOutcomes.isTracking(id)) continue;
       logger.warn({ taskId: id, index: outcome.index }, "a known task was submitted again");
     }
     for (const { id, reason } of outcome.contradictions) {

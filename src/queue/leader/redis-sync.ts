@@ -19,7 +19,7 @@ const MAX_ENTRIES_PER_READ = 256;
 /** Delay before retrying Redis, unless it reconnects sooner. */
 const RETRY_AFTER_MS = 250;
 /** While idle, check this often that Redis has not lost data. */
-const LOOK_AFTER_MS = 1_000;
+const IDLE_POLL_MS = 1_000;
 
 /** The committed part of the log, as applied by this node's state machine. */
 export interface CommittedLog {
@@ -51,7 +51,7 @@ export interface SnapshotRestorer {
 }
 
 export type SyncState =
-  | { readonly kind: "in-step" }
+  | { readonly kind: "in-sync" }
   | { readonly kind: "waiting"; readonly reason: string }
   /** Redis is ahead of the log, rejects calls, or is too far behind to be restored. */
   | { readonly kind: "stuck"; readonly reason: string };
@@ -71,7 +71,7 @@ export class RedisSync {
   readonly #applier: Applier;
   readonly #events: RedisSyncEvents;
   readonly #snapshots: SnapshotRestorer | undefined;
-  readonly #belief = new RedisBelief();
+  readonly #detector = new DivergenceDetector();
   #redisIndex: number | undefined;
   #stopped = false;
   #isReadRequested = false;
@@ -143,7 +143,9 @@ export class RedisSync {
       try {
         await this.#step();
       } catch (error) {
-        await this.#recover(error).catch((unexpected: unknown) => this.#baffled(unexpected));
+        await this.#recover(error).catch((unexpected: unknown) =>
+          this.#reportUnexpected(unexpected),
+        );
       }
     }
   }
@@ -152,40 +154,40 @@ export class RedisSync {
     const found = this.#redisIndex ?? (await this.#applier.appliedIndex());
     const next = found + 1;
     const last = this.#log.appliedIndex();
-    if (found < 0 || this.#belief.doubt !== undefined) return this.#restore(found);
+    if (found < 0 || this.#detector.divergence !== undefined) return this.#restore(found);
     if (next > last + 1) {
-      return this.#stuck(`Redis reflects entry ${found}, the log ends at ${last}`);
+      return this.#reportStuck(`Redis reflects entry ${found}, the log ends at ${last}`);
     }
     if (next < this.#log.firstIndex()) {
       return this.#restore(found);
     }
     if (this.#redisIndex === undefined) {
       this.#redisIndex = found;
-      return this.#progress("read", []);
+      return this.#reportProgress("read", []);
     }
     if (next > last || next >= (this.#deferred?.index ?? Infinity))
-      return this.#isReadRequested ? this.#progress("read", []) : this.#watchOver(found);
+      return this.#isReadRequested ? this.#reportProgress("read", []) : this.#pollWhileIdle(found);
     const entries = this.#log.read(next, MAX_ENTRIES_PER_READ);
-    const through = entries.at(-1)?.index ?? found;
-    const outcomes = await this.#apply(entries, through);
-    if (this.#snapshots !== undefined && this.#belief.isContradicted(outcomes)) {
+    const lastIndex = entries.at(-1)?.index ?? found;
+    const outcomes = await this.#apply(entries, lastIndex);
+    if (this.#snapshots !== undefined && this.#detector.isContradicted(outcomes)) {
       this.#redisIndex = undefined;
       return;
     }
-    this.#redisIndex = through;
-    this.#belief.reached(through);
-    await this.#progress("written", outcomes);
+    this.#redisIndex = lastIndex;
+    this.#detector.reached(lastIndex);
+    await this.#reportProgress("written", outcomes);
   }
 
   async #apply(
     entries: readonly CommittedEntry[],
-    through: number,
+    lastIndex: number,
   ): Promise<readonly ApplyOutcome[]> {
     try {
       return await this.#applier.apply(entries);
     } catch (error) {
       if (error instanceof RedisRefused && this.#snapshots !== undefined) {
-        this.#belief.refused(error, through);
+        this.#detector.rejected(error, lastIndex);
         // This error lists every denied command.
         if (error.code === "NOPERM") await this.#applier.prove();
       }
@@ -196,34 +198,34 @@ export class RedisSync {
   /** Restores a Redis that was wiped, is behind the start of the log, is partially updated or is suspect. */
   async #restore(found: number): Promise<void> {
     if (this.#snapshots === undefined) {
-      return this.#stuck(`Redis reflects entry ${found}, the log begins past it`);
+      return this.#reportStuck(`Redis reflects entry ${found}, the log begins past it`);
     }
-    const { doubt, pauseMs } = this.#belief;
+    const { divergence, backoffMs } = this.#detector;
     const state = found < 0 ? "partially updated" : `at entry ${found}, before the log's first`;
     const index = this.#snapshots.index();
-    const reason = `${doubt ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
+    const reason = `${divergence ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
     this.#events.onState({ kind: "waiting", reason });
     // Check permissions first. Otherwise every restore would fail partway through.
     await this.#applier.prove();
-    this.#belief.restoring(this.#log.appliedIndex());
-    if (pauseMs > 0) await this.#untilRetry(pauseMs);
+    this.#detector.restoring(this.#log.appliedIndex());
+    if (backoffMs > 0) await this.#waitForRetry(backoffMs);
     if (this.#stopped) return;
     this.#redisIndex = undefined;
     await this.#snapshots.restore(found, this.#stopping.signal);
-    this.#belief.restored();
+    this.#detector.restored();
   }
 
-  async #progress(how: "read" | "written", outcomes: readonly ApplyOutcome[]): Promise<void> {
+  async #reportProgress(how: "read" | "written", outcomes: readonly ApplyOutcome[]): Promise<void> {
     this.#isReadRequested = false;
     // A readable Redis may still reject writes, and a writable one may be far behind.
     const behind = this.#log.appliedIndex() - (this.#redisIndex ?? 0);
     if (behind <= (how === "read" ? 0 : MAX_ENTRIES_PER_READ)) {
-      this.#events.onState({ kind: "in-step" });
+      this.#events.onState({ kind: "in-sync" });
     }
     if (await this.#events.onProgress(this.#redisIndex ?? 0, outcomes)) return;
     this.#redisIndex = undefined;
     this.#events.onState({ kind: "waiting", reason: "Redis was not read" });
-    await this.#untilRetry();
+    await this.#waitForRetry();
   }
 
   async #recover(error: unknown): Promise<void> {
@@ -231,42 +233,42 @@ export class RedisSync {
       // Writes were lost or arrived late. Either way, outcomes may have been missed.
       this.#events.onState({ kind: "waiting", reason: error.message });
       this.#redisIndex = error.applied < 0 ? undefined : error.applied;
-      if (error.applied >= 0) return this.#progress("read", error.outcomes);
+      if (error.applied >= 0) return this.#reportProgress("read", error.outcomes);
       await this.#events.onProgress(0, error.outcomes);
       return;
     }
-    if (error instanceof RedisRefused) return this.#stuck(error.message);
+    if (error instanceof RedisRefused) return this.#reportStuck(error.message);
     if (error instanceof RestoreInterrupted) {
       this.#redisIndex = undefined;
       this.#events.onState({ kind: "waiting", reason: error.message });
-      return this.#untilRetry();
+      return this.#waitForRetry();
     }
-    if (!(error instanceof RedisUnavailable)) return this.#baffled(error);
+    if (!(error instanceof RedisUnavailable)) return this.#reportUnexpected(error);
     if (error.outcomes.length > 0) {
       await this.#events.onProgress(this.#redisIndex ?? 0, error.outcomes);
     }
     // The last batch may have been applied anyway, so read the applied index before resending.
     this.#redisIndex = undefined;
     this.#events.onState({ kind: "waiting", reason: error.message });
-    await this.#untilRetry();
+    await this.#waitForRetry();
   }
 
   /** Reports an unexpected error and retries. It is not thrown, because nothing awaits the loop. */
-  #baffled(error: unknown): Promise<void> {
+  #reportUnexpected(error: unknown): Promise<void> {
     if (this.#stopped) return Promise.resolve();
     const text = error instanceof Error ? `${error.name}: ${error.message}` : String(error);
-    return this.#stuck(`bringing Redis up to date failed: ${text}`);
+    return this.#reportStuck(`bringing Redis up to date failed: ${text}`);
   }
 
-  #stuck(reason: string): Promise<void> {
+  #reportStuck(reason: string): Promise<void> {
     this.#events.onState({ kind: "stuck", reason });
     this.#redisIndex = undefined;
-    return this.#untilRetry();
+    return this.#waitForRetry();
   }
 
   /** Polls Redis while idle. Without writes, nothing else would reveal that it was wiped. */
-  async #watchOver(expected: number): Promise<void> {
-    if ((await this.#untilWoken()) === "woken") return;
+  async #pollWhileIdle(expected: number): Promise<void> {
+    if ((await this.#waitForWork()) === "woken") return;
     const applied = await this.#applier.appliedIndex();
     if (applied === expected) return;
     this.#events.onState({
@@ -276,7 +278,7 @@ export class RedisSync {
     this.#redisIndex = undefined;
   }
 
-  #untilWoken(): Promise<"woken" | "idle"> {
+  #waitForWork(): Promise<"woken" | "idle"> {
     if (this.#stopped) return Promise.resolve("woken");
     return new Promise((resolve) => {
       const end = (how: "woken" | "idle"): void => {
@@ -284,12 +286,12 @@ export class RedisSync {
         this.#wake = undefined;
         resolve(how);
       };
-      const timer = setTimeout(() => end("idle"), LOOK_AFTER_MS);
+      const timer = setTimeout(() => end("idle"), IDLE_POLL_MS);
       this.#wake = () => end("woken");
     });
   }
 
-  #untilRetry(afterMs = RETRY_AFTER_MS): Promise<void> {
+  #waitForRetry(afterMs = RETRY_AFTER_MS): Promise<void> {
     if (this.#stopped) return Promise.resolve();
     return new Promise((resolve) => {
       const timer = setTimeout(() => this.retryNow(), afterMs);
@@ -306,50 +308,50 @@ export class RedisSync {
 // Redis has diverged from the log and must be restored.
 
 /** Backoff before the second consecutive restore. It doubles with each further one. */
-const FIRST_PAUSE_MS = 500;
-const LONGEST_PAUSE_MS = 30_000;
+const INITIAL_BACKOFF_MS = 500;
+const MAX_BACKOFF_MS = 30_000;
 
-export class RedisBelief {
-  #doubt: string | undefined;
+export class DivergenceDetector {
+  #divergence: string | undefined;
   /** Contradictions up to this index are ignored. If they survive a restore, they come from the log itself. */
-  #knownContradiction = 0;
+  #lastContradictionIndex = 0;
   /** Restores since Redis last got past the entry that required one. */
   #restores = 0;
-  #doubtedThrough = 0;
+  #suspectThroughIndex = 0;
 
   /** Why Redis must be restored, or undefined if it is trusted. */
-  get doubt(): string | undefined {
-    return this.#doubt;
+  get divergence(): string | undefined {
+    return this.#divergence;
   }
 
   /** Backoff before the next restore, so that a recurring problem does not keep Redis busy. */
-  get pauseMs(): number {
+  get backoffMs(): number {
     if (this.#restores === 0) return 0;
-    return Math.min(LONGEST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(this.#restores - 1, 10));
+    return Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(this.#restores - 1, 10));
   }
 
   /**
-   * Records a rejected call. A denied command raises no doubt, because a script that had already written leaves
+   * Records a rejected call. A denied command does not imply divergence, because a script that had already written leaves
    * its own marker.
    */
-  refused(error: RedisRefused, throughIndex: number): void {
-    this.#doubtedThrough = Math.max(this.#doubtedThrough, throughIndex);
+  rejected(error: RedisRefused, throughIndex: number): void {
+    this.#suspectThroughIndex = Math.max(this.#suspectThroughIndex, throughIndex);
     if (error instanceof ForeignQueue || error instanceof LaterLayout) return;
     if (error.code === "NOPERM") return;
-    this.#doubt = error.message;
+    this.#divergence = error.message;
   }
 
   /** Returns true if the outcomes show a new contradiction. They must then be discarded, and Redis restored. */
   isContradicted(outcomes: readonly ApplyOutcome[]): boolean {
     const found = outcomes.filter(({ index, contradictions }) => {
-      return contradictions.length > 0 && index > this.#knownContradiction;
+      return contradictions.length > 0 && index > this.#lastContradictionIndex;
     });
     const [first] = found;
     if (first === undefined) return false;
     const { id = "", reason = "" } = first.contradictions[0] ?? {};
-    this.#doubt = `Redis contradicts entry ${first.index} of the log: task ${id} is ${reason}`;
-    this.#knownContradiction = Math.max(...found.map(({ index }) => index));
-    this.#doubtedThrough = Math.max(this.#doubtedThrough, this.#knownContradiction);
+    this.#divergence = `Redis contradicts entry ${first.index} of the log: task ${id} is ${reason}`;
+    this.#lastContradictionIndex = Math.max(...found.map(({ index }) => index));
+    this.#suspectThroughIndex = Math.max(this.#suspectThroughIndex, this.#lastContradictionIndex);
     return true;
   }
 
@@ -358,16 +360,17 @@ export class RedisBelief {
    * @param throughIndex the last index of the log
    */
   restoring(throughIndex: number): void {
-    if (this.#restores === 0) this.#doubtedThrough = Math.max(this.#doubtedThrough, throughIndex);
+    if (this.#restores === 0)
+      this.#suspectThroughIndex = Math.max(this.#suspectThroughIndex, throughIndex);
     this.#restores += 1;
   }
 
   restored(): void {
-    this.#doubt = undefined;
+    this.#divergence = undefined;
   }
 
   /** Records that Redis has applied the log up to `index`. */
   reached(index: number): void {
-    if (index >= this.#doubtedThrough) this.#restores = 0;
+    if (index >= this.#suspectThroughIndex) this.#restores = 0;
   }
 }

@@ -13,7 +13,7 @@ import type { MemoryMonitor } from "./memory-monitor.js";
 import { RetentionOverrides } from "./retention-overrides.js";
 
 /** Interval between checks. A task may outlive its limit by this much. */
-const LOOK_MS = 1_000;
+const CHECK_INTERVAL_MS = 1_000;
 /** Takes a few milliseconds of Redis time per entry. */
 const MAX_EXPIRED_PER_ENTRY = 1_000;
 /** Limits the load that measuring sizes puts on Redis: 10,000 tasks per second on average. */
@@ -83,18 +83,18 @@ export class Retention {
   readonly #parts: RetentionParts;
   #timer: NodeJS.Timeout | undefined;
   /** Index of the removal that Redis has not applied yet. */
-  #awaited = 0;
-  #reached = 0;
+  #proposedIndex = 0;
+  #redisIndex = 0;
   /** No removal is due before this time, unless Redis applies more entries. */
-  #restsUntilMs = 0;
-  #lookedAt = -1;
+  #idleUntilMs = 0;
+  #checkedIndex = -1;
   readonly #sizeLimits = [false, true].flatMap((ownAge) =>
     FINISHED.map((status): SizeLimit => ({ status, ownAge })),
   );
   readonly #overrides: RetentionOverrides;
   /** Infinity while a measurement is in flight. */
   #nextMeasurementMs = 0;
-  #busy = false;
+  #isChecking = false;
   #stopped = false;
 
   constructor(parts: RetentionParts) {
@@ -104,10 +104,10 @@ export class Retention {
 
   start(): void {
     this.#timer = setInterval(() => {
-      this.#overrides.tick(this.#parts.now(), this.#reached);
+      this.#overrides.tick(this.#parts.now(), this.#redisIndex);
       void this.#measure();
-      void this.#look();
-    }, LOOK_MS);
+      void this.#check();
+    }, CHECK_INTERVAL_MS);
   }
 
   stop(): void {
@@ -117,13 +117,13 @@ export class Retention {
 
   /** Records that Redis has applied the log up to `index`. If that includes a removal, checks for more. */
   redisReached(index: number): void {
-    this.#reached = index;
-    if (this.#awaited === 0 || index < this.#awaited) return;
-    this.#awaited = 0;
-    void this.#look();
+    this.#redisIndex = index;
+    if (this.#proposedIndex === 0 || index < this.#proposedIndex) return;
+    this.#proposedIndex = 0;
+    void this.#check();
   }
 
-  /** Runs alongside `#look`, so that a long scan does not delay removal by age and count. */
+  /** Runs alongside `#check`, so that a long scan does not delay removal by age and count. */
   async #measure(): Promise<void> {
     const { now } = this.#parts;
     if (now() < this.#nextMeasurementMs) return;
@@ -135,7 +135,7 @@ export class Retention {
       // Redis is unavailable; the next tick tries again.
     }
     this.#nextMeasurementMs = now() + tasksMeasured / TASKS_MEASURED_PER_MS;
-    if (this.#sizeLimits.some(({ cutoffMs }) => cutoffMs !== undefined)) await this.#look();
+    if (this.#sizeLimits.some(({ cutoffMs }) => cutoffMs !== undefined)) await this.#check();
   }
 
   /** Updates the cutoff of a set and returns the number of tasks measured. */
@@ -143,7 +143,7 @@ export class Retention {
     const { status, ownAge, measured: last } = limit;
     if (ownAge && !this.#overrides.hasOwnAges) return 0;
     const { reader, memory, settings } = this.#parts;
-    const index = this.#reached;
+    const index = this.#redisIndex;
     const maxBytes = byteLimit(status, settings, memory.latest);
     if (last?.index === index && last.maxBytes === maxBytes) return 0;
     limit.cutoffMs = undefined;
@@ -155,30 +155,32 @@ export class Retention {
     );
     limit.measured = { index, maxBytes };
     limit.cutoffMs = cutoff.endedBeforeMs;
-    if (cutoff.endedBeforeMs !== undefined) this.#restsUntilMs = 0;
+    if (cutoff.endedBeforeMs !== undefined) this.#idleUntilMs = 0;
     return cutoff.tasksMeasured;
   }
 
-  #cutoffsMs(ofOwnAge: boolean): Map<TaskStatus, number> {
-    const limits = this.#sizeLimits.filter(({ ownAge }) => ownAge === ofOwnAge);
+  #cutoffsMs(hasOwnAge: boolean): Map<TaskStatus, number> {
+    const limits = this.#sizeLimits.filter(({ ownAge }) => ownAge === hasOwnAge);
     return new Map(limits.map(({ status, cutoffMs = -Infinity }) => [status, cutoffMs]));
   }
 
-  async #look(): Promise<void> {
-    if (this.#busy || this.#stopped || this.#awaited > 0) return;
-    const reached = this.#reached;
-    const isResting = reached === this.#lookedAt && this.#parts.now() < this.#restsUntilMs;
-    if (isResting && keptShare(this.#parts.memory.latest) === undefined) return;
-    this.#busy = true;
+  async #check(): Promise<void> {
+    if (this.#isChecking || this.#stopped || this.#proposedIndex > 0) return;
+    const redisIndex = this.#redisIndex;
+    const isIdle = redisIndex === this.#checkedIndex && this.#parts.now() < this.#idleUntilMs;
+    if (isIdle && keptShare(this.#parts.memory.latest) === undefined) return;
+    this.#isChecking = true;
     try {
       const { reader, proposer, settings } = this.#parts;
       const overrides = this.#overrides;
       const reclaim = await this.#reclaim();
-      const sets = await reader.reflecting(reached, () => reader.ended(overrides.countingQueues()));
+      const sets = await reader.reflecting(redisIndex, () =>
+        reader.ended(overrides.countingQueues()),
+      );
       const ended = sets.filter(({ ownAge, queue }) => ownAge !== true && queue === undefined);
       const ownCutoffsMs = this.#cutoffsMs(true);
       const overridden = overrides.review(sets, (status) => ({
-        maxCount: boundsOf(status, settings)?.maxCount ?? 0,
+        maxCount: limitsOf(status, settings)?.maxCount ?? 0,
         cutoffMs: ownCutoffsMs.get(status) ?? -Infinity,
       }));
       const rules = [
@@ -186,19 +188,19 @@ export class Retention {
         ...overridden.rules,
       ];
       if (rules.length === 0 && reclaim === undefined) {
-        this.#lookedAt = reached;
-        this.#restsUntilMs = Math.min(nextEndMs(ended, settings), overridden.nextDueMs);
+        this.#checkedIndex = redisIndex;
+        this.#idleUntilMs = Math.min(nextExpiryMs(ended, settings), overridden.nextDueMs);
         return;
       }
       if (this.#isStopped()) return;
       const value = { rules, limit: MAX_EXPIRED_PER_ENTRY, ...reclaim };
       const index = await proposer.expire(value);
-      if (index > this.#reached) this.#awaited = index;
+      if (index > this.#redisIndex) this.#proposedIndex = index;
     } catch {
       // Redis is unavailable or the leader is closing. This leader or the next one will check again.
       this.#overrides.interrupted();
     } finally {
-      this.#busy = false;
+      this.#isChecking = false;
     }
   }
 
@@ -231,7 +233,7 @@ export function byteLimit(
   settings: RetentionSettings,
   memory: RedisMemory | undefined,
 ): number {
-  const configured = boundsOf(status, settings)?.maxBytes;
+  const configured = limitsOf(status, settings)?.maxBytes;
   if (configured !== undefined) return configured;
   if (status === TaskStatus.DEAD || memory === undefined) return Infinity;
   if (memory.maxBytes === Infinity) return DEFAULT_MAX_BYTES;
@@ -254,24 +256,27 @@ export function rulesFor(
   cutoffsMs: ReadonlyMap<TaskStatus, number>,
 ): ExpireRule[] {
   return ended.flatMap(({ status, count, oldestMs }) => {
-    const bounds = boundsOf(status, settings);
-    if (bounds === undefined || oldestMs === undefined) return [];
-    const endedBeforeMs = Math.max(nowMs - bounds.maxAgeMs, cutoffsMs.get(status) ?? -Infinity);
-    if (oldestMs >= endedBeforeMs && count <= bounds.maxCount) return [];
-    return [{ status, endedBeforeMs, maxCount: bounds.maxCount }];
+    const statusLimits = limitsOf(status, settings);
+    if (statusLimits === undefined || oldestMs === undefined) return [];
+    const endedBeforeMs = Math.max(
+      nowMs - statusLimits.maxAgeMs,
+      cutoffsMs.get(status) ?? -Infinity,
+    );
+    if (oldestMs >= endedBeforeMs && count <= statusLimits.maxCount) return [];
+    return [{ status, endedBeforeMs, maxCount: statusLimits.maxCount }];
   });
 }
 
 /** The time at which the first finished task exceeds its age limit. */
-function nextEndMs(ended: readonly EndedTasks[], settings: RetentionSettings): number {
+function nextExpiryMs(ended: readonly EndedTasks[], settings: RetentionSettings): number {
   return Math.min(
     ...ended.map(({ status, oldestMs = Infinity }) => {
-      return oldestMs + (boundsOf(status, settings)?.maxAgeMs ?? Infinity);
+      return oldestMs + (limitsOf(status, settings)?.maxAgeMs ?? Infinity);
     }),
   );
 }
 
-function boundsOf(status: TaskStatus, settings: RetentionSettings): RetentionLimits | undefined {
+function limitsOf(status: TaskStatus, settings: RetentionSettings): RetentionLimits | undefined {
   switch (status) {
     case TaskStatus.COMPLETED:
       return settings.completed;

@@ -37,9 +37,9 @@ export interface RunningAttemptsParts {
   readonly now: () => number;
   readonly random: () => number;
   /** Stores the progress of running tasks. Default: it is discarded. */
-  readonly keepProgress?: (all: readonly AttemptProgress[]) => void;
+  readonly keepProgress?: ((all: readonly AttemptProgress[]) => void) | undefined;
   /** Stores the log lines of handlers. Default: they are discarded. */
-  readonly keepLines?: (all: readonly AttemptLines[]) => void;
+  readonly keepLines?: ((all: readonly AttemptLines[]) => void) | undefined;
   readonly logger: LeaderLogger;
 }
 
@@ -49,7 +49,10 @@ export class RunningAttempts {
    * Reports for assignments that the leader has not applied yet. Only the latest per node and task is kept, so
    * the slot count bounds the size.
    */
-  readonly #early = new Map<string, { readonly nodeId: string; readonly report: TaskReport }>();
+  readonly #earlyReports = new Map<
+    string,
+    { readonly nodeId: string; readonly report: TaskReport }
+  >();
 
   constructor(parts: RunningAttemptsParts) {
     this.#parts = parts;
@@ -67,7 +70,7 @@ export class RunningAttempts {
     for (const report of reports) {
       // A quorum of followers can be ahead of the leader's own disk, and so of its table.
       if (report.fence > appliedIndex) {
-        this.#early.set(`${nodeId} ${report.taskId}`, { nodeId, report });
+        this.#earlyReports.set(`${nodeId} ${report.taskId}`, { nodeId, report });
         continue;
       }
       const running = table.get(report.taskId);
@@ -86,17 +89,17 @@ export class RunningAttempts {
 
   /** Stores the progress of running tasks, ignoring stale fences and other workers' tasks. */
   progress(nodeId: string, all: readonly TaskProgress[]): void {
-    const current = this.#ofNode(nodeId, all);
+    const current = this.#ownedBy(nodeId, all);
     if (current.length > 0) this.#parts.keepProgress?.(current);
   }
 
   /** Stores handlers' log lines, with the same checks as `progress`. */
   lines(nodeId: string, all: readonly TaskLog[]): void {
-    const current = this.#ofNode(nodeId, all);
+    const current = this.#ownedBy(nodeId, all);
     if (current.length > 0) this.#parts.keepLines?.(current);
   }
 
-  #ofNode<T extends { readonly taskId: string; readonly fence: number }>(
+  #ownedBy<T extends { readonly taskId: string; readonly fence: number }>(
     nodeId: string,
     all: readonly T[],
   ): T[] {
@@ -112,9 +115,9 @@ export class RunningAttempts {
 
   /** Retries early reports after a committed entry is applied to the table. */
   committed(): void {
-    if (this.#early.size === 0) return;
-    const early = [...this.#early.values()];
-    this.#early.clear();
+    if (this.#earlyReports.size === 0) return;
+    const early = [...this.#earlyReports.values()];
+    this.#earlyReports.clear();
     for (const { nodeId, report } of early) this.report(nodeId, [report]);
   }
 
@@ -128,17 +131,17 @@ export class RunningAttempts {
     const { table, workers, proposer } = this.#parts;
     workers.revoked(nodeId);
     this.report(nodeId, reports);
-    const known = new Map(
+    const reportsById = new Map(
       reports.map(({ taskId, fence, outcome }) => [taskId, { fence, outcome }]),
     );
     let tasks = 0;
     for (const running of [...table.ofNode(nodeId)]) {
       const { fence } = running;
       if (fence > index) continue;
-      const told = known.get(running.assignment.taskId);
-      const isTold = told?.fence === fence;
-      if (isTold && told.outcome?.$case !== "handedBack") continue;
-      if (isTold || proposer.release(endingOfRevocation(running).release)) tasks += 1;
+      const report = reportsById.get(running.assignment.taskId);
+      const isReported = report?.fence === fence;
+      if (isReported && report.outcome?.$case !== "handedBack") continue;
+      if (isReported || proposer.release(endingOfRevocation(running).release)) tasks += 1;
     }
     return tasks;
   }
@@ -148,7 +151,7 @@ export class RunningAttempts {
     const { table, workers } = this.#parts;
     const unrecordedMs = this.#unrecordedLeaseMs;
     let leaseMs = Math.min(
-      workers.askedLeaseMs(nodeId),
+      workers.requestedLeaseMs(nodeId),
       this.#recordsLeases ? Infinity : unrecordedMs,
     );
     for (const running of table.ofNode(nodeId)) {
@@ -172,9 +175,9 @@ export class RunningAttempts {
     const { table, workers } = this.#parts;
     workers.review();
     // Do this first, so that released tasks are not reassigned to a silent worker.
-    workers.noteSilent(nowMs, slackMs);
+    workers.markSilent(nowMs, slackMs);
     for (const nodeId of [...table.nodes()]) {
-      if ((this.#leaseLeftMs(nodeId, nowMs) ?? 0) < 0) {
+      if ((this.#leaseRemainingMs(nodeId, nowMs) ?? 0) < 0) {
         this.#releaseAll(nodeId, workers.lossOf(nodeId), LEASE_HAD_RUN_OUT);
       }
     }
@@ -184,11 +187,11 @@ export class RunningAttempts {
   releaseInMs(nodeId: string, nowMs: number): number | undefined {
     const worker = this.#parts.workers.get(nodeId);
     if (worker?.connected === true && !worker.silent) return undefined;
-    const leftMs = this.#leaseLeftMs(nodeId, nowMs);
-    return leftMs === undefined ? undefined : Math.max(0, Math.ceil(leftMs));
+    const remainingMs = this.#leaseRemainingMs(nodeId, nowMs);
+    return remainingMs === undefined ? undefined : Math.max(0, Math.ceil(remainingMs));
   }
 
-  #leaseLeftMs(nodeId: string, nowMs: number): number | undefined {
+  #leaseRemainingMs(nodeId: string, nowMs: number): number | undefined {
     const { table, workers } = this.#parts;
     // A worker has one lease for all its tasks, so the limit recorded with any of them applies.
     const [oldest] = table.ofNode(nodeId);

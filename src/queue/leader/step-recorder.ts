@@ -26,14 +26,14 @@ import {
 } from "../task/step-rules.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer, ProposedEntry } from "./entry-proposer.js";
-import type { Intake } from "./intake.js";
+import type { FlowController } from "./flow-controller.js";
 import type { LeaderParts } from "./leader-parts.js";
-import { textOfStep } from "./outgoing-commands.js";
+import { stepLength } from "./outgoing-commands.js";
 import type { RedisProgress } from "./redis-progress.js";
 
 /** An upper limit on what encryption makes of a value: base64, and a header. */
-const SEALED_GROWTH = 2;
-const SEALED_HEADER_BYTES = 512;
+const ENCRYPTION_GROWTH = 2;
+const ENCRYPTION_HEADER_BYTES = 512;
 const RETRY = { retryAfterMs: 200 };
 const TASK_ID_LENGTH = 26;
 
@@ -56,7 +56,7 @@ export interface StepRecorderParts extends Pick<
   LeaderParts,
   "table" | "version" | "onStep" | "startIndex"
 > {
-  readonly intake: Pick<Intake, "enqueue">;
+  readonly flowControl: Pick<FlowController, "enqueue">;
   readonly committedLog: Pick<LeaderParts["committedLog"], "appliedIndex">;
   readonly proposer: Pick<EntryProposer, "recordSteps">;
   readonly progress: Pick<RedisProgress, "state" | "reached">;
@@ -92,7 +92,7 @@ export class StepRecorder {
     { steps, queues, sender }: RecordStepsRequest,
     timeoutMs?: number,
   ): Promise<(QueueError | undefined)[]> {
-    const { admission, committedLog, progress, intake } = this.#parts;
+    const { admission, committedLog, progress, flowControl } = this.#parts;
     if (steps.length > STEP_LIMITS.stepsPerCall) {
       const message = `steps has ${steps.length} items: send at most ${STEP_LIMITS.stepsPerCall} per call`;
       throw new QueueError("too_many_items", message, { field: "steps" });
@@ -108,7 +108,7 @@ export class StepRecorder {
         RETRY,
       );
     }
-    const release = await intake.enqueue({ sender, timeoutMs }, [creditBytesOf(steps)])[0];
+    const release = await flowControl.enqueue({ sender, timeoutMs }, [creditBytesOf(steps)])[0];
     try {
       const writes = steps.map((step) => this.#withBudget(step));
       const rejections = writes.map((step) => this.#rejection(step, queues));
@@ -122,14 +122,14 @@ export class StepRecorder {
   /** @throws QueueError "invalid_field", "not_found", "already_ended", "too_many_items", or a transient one */
   async sendEvent({ id, name, value }: SendEventRequest): Promise<SendEventResponse> {
     checkNameAndValue(name, value);
-    if (id.length > TASK_ID_LENGTH) throw noTask(`${id.slice(0, TASK_ID_LENGTH)}…`);
+    if (id.length > TASK_ID_LENGTH) throw taskNotFound(`${id.slice(0, TASK_ID_LENGTH)}…`);
     this.#requireReady();
     // A wake event lets a task finish, so it is accepted while Redis is full, as steps are.
     if (isWakeEvent(name) && value === "") this.#parts.admission.admitSteps();
     else this.#parts.admission.admitSubmission();
     const event = this.#eventOf(id, name, value);
     const { events, eventBytes } = BUDGETS[budgetOf(event)];
-    const release = await this.#parts.intake.enqueue({}, [creditBytesOf([event])])[0];
+    const release = await this.#parts.flowControl.enqueue({}, [creditBytesOf([event])])[0];
     await this.#commit([event]).finally(release);
     switch (this.#verdictOf(event)) {
       case "stored":
@@ -137,7 +137,7 @@ export class StepRecorder {
       case "repeated":
         return { created: false };
       case "no-task":
-        throw noTask(id);
+        throw taskNotFound(id);
       case "too-late":
         throw new QueueError(
           "already_ended",
@@ -157,11 +157,11 @@ export class StepRecorder {
     return this.#parts.proposer.recordSteps(events);
   }
 
-  expect({ index, steps }: ProposedEntry): void {
+  trackEntry({ index, steps }: ProposedEntry): void {
     if (steps.length > 0) this.#proposed.set(index, steps);
   }
 
-  learn({ index, stepVerdicts }: ApplyOutcome): void {
+  handleOutcome({ index, stepVerdicts }: ApplyOutcome): void {
     this.#proposed.get(index)?.forEach((step, at) => this.#verdicts.set(step, stepVerdicts?.[at]));
     // Outcomes arrive in log order. One that was skipped is lost.
     for (const earlier of this.#proposed.keys()) {
@@ -193,7 +193,7 @@ export class StepRecorder {
       throw new QueueError("not_upgraded", STEPS_NOT_SUPPORTED, RETRY);
     }
     // No verdict would come, and every resend would add to the log.
-    if (progress.state.kind !== "in-step") {
+    if (progress.state.kind !== "in-sync") {
       throw new QueueError(
         "redis_unavailable",
         "steps and events cannot be stored until Redis is available",
@@ -244,7 +244,9 @@ export class StepRecorder {
     this.#usage[budget].set(running, usage);
     usage.steps += 1;
     usage.bytes +=
-      Buffer.byteLength(name) + SEALED_GROWTH * Buffer.byteLength(value) + SEALED_HEADER_BYTES;
+      Buffer.byteLength(name) +
+      ENCRYPTION_GROWTH * Buffer.byteLength(value) +
+      ENCRYPTION_HEADER_BYTES;
     return usage.steps <= BUDGETS[budget].steps && usage.bytes <= BUDGETS[budget].stepBytes;
   }
 
@@ -274,10 +276,10 @@ function budgetOf({ reserved }: StepWrite): keyof typeof BUDGETS {
 }
 
 function creditBytesOf(steps: readonly StepWrite[]): number {
-  return steps.reduce((sum, step) => sum + ITEM_CREDIT_BYTES + textOfStep(step), 0);
+  return steps.reduce((sum, step) => sum + ITEM_CREDIT_BYTES + stepLength(step), 0);
 }
 
-function noTask(id: string): QueueError {
+function taskNotFound(id: string): QueueError {
   return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
 }
 

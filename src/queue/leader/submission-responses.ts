@@ -9,7 +9,12 @@ import type { AssignmentTable } from "../state/assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import { isAlike, taskFromLog } from "../task/task-from-log.js";
-import type { Known, Proposed, ReadableRedis, SubmissionReader } from "./known-tasks.js";
+import type {
+  ExistingTask,
+  CommitResult,
+  ReadableRedis,
+  SubmissionReader,
+} from "./deduplicator.js";
 
 const RETRY_AFTER_MS = 1_000;
 
@@ -36,17 +41,17 @@ export class SubmissionResponses {
    * another task.
    * @param brief tracks earlier results if the caller requested brief responses
    */
-  ofOwn(
+  forCreated(
     { definition, position }: { readonly definition: TaskDefinition; readonly position: number },
-    { index, decided }: Proposed,
-    brief: LikeTasks | undefined,
+    { index, resolvedIds }: CommitResult,
+    brief: SimilarTasks | undefined,
   ): SubmitTaskResult | undefined {
     const { id } = definition;
-    if ((decided.get(id) ?? id) !== id) return undefined;
+    if ((resolvedIds.get(id) ?? id) !== id) return undefined;
     const { table, now } = this.#parts;
     const running = table.get(id);
-    const like = brief?.responseFor(definition, running, position);
-    if (like !== undefined) return like;
+    const reference = brief?.responseFor(definition, running, position);
+    if (reference !== undefined) return reference;
     const task = taskFromLog(definition, running, now());
     if (brief?.withoutData === true) task.data = "";
     return { outcome: { $case: "submitted", value: { task, created: true, index } } };
@@ -56,12 +61,12 @@ export class SubmissionResponses {
    * The result for a submission whose unique key another task holds.
    * @throws QueueError if the outcome is unknown
    */
-  async ofDecided(
+  async forKeyConflict(
     definition: TaskDefinition,
-    { index, decided }: Proposed,
+    { index, resolvedIds }: CommitResult,
   ): Promise<SubmitTaskResult> {
-    const id = taskDecided(definition.id, decided);
-    return this.#ofOther(definition, index, {
+    const id = resolvedIdOf(definition.id, resolvedIds);
+    return this.#forExisting(definition, index, {
       id,
       definition: undefined,
       isStored: definition.adoptsDuplicate === true,
@@ -73,19 +78,23 @@ export class SubmissionResponses {
    * @param isResend the caller only missed the first response, which the log can reproduce
    * @throws QueueError "gone", "redis_unavailable", "outcome_unknown"
    */
-  async ofKnown(asked: TaskDefinition, known: Known, isResend: boolean): Promise<SubmitTaskResult> {
-    const { id, definition, isStored, committed } = known;
-    const itsOwn = await committed;
-    const standsFor = taskDecided(id, itsOwn?.decided);
+  async forDuplicate(
+    submitted: TaskDefinition,
+    existing: ExistingTask,
+    isResend: boolean,
+  ): Promise<SubmitTaskResult> {
+    const { id, definition, isStored, committed } = existing;
+    const commit = await committed;
+    const resolvedId = resolvedIdOf(id, commit?.resolvedIds);
     // A task that was committed earlier is covered by the current applied index.
-    const index = itsOwn?.index ?? this.#parts.committedLog.appliedIndex();
-    if (isResend && standsFor === asked.id && definition !== undefined) {
+    const index = commit?.index ?? this.#parts.committedLog.appliedIndex();
+    if (isResend && resolvedId === submitted.id && definition !== undefined) {
       const task = this.#fromLog(definition);
       return { outcome: { $case: "submitted", value: { task, created: false, index } } };
     }
-    return this.#ofOther(asked, index, {
-      id: standsFor,
-      definition: standsFor === id ? definition : undefined,
+    return this.#forExisting(submitted, index, {
+      id: resolvedId,
+      definition: resolvedId === id ? definition : undefined,
       isStored: isStored === true,
     });
   }
@@ -95,25 +104,25 @@ export class SubmissionResponses {
    *
    * @param index an index by which the task is committed
    */
-  async #ofOther(
-    asked: TaskDefinition,
+  async #forExisting(
+    submitted: TaskDefinition,
     index: number,
-    known: Pick<Known, "id" | "definition" | "isStored">,
+    existing: Pick<ExistingTask, "id" | "definition" | "isStored">,
   ): Promise<SubmitTaskResult> {
     const { definitions } = this.#parts;
-    const stored = await this.#storedOrGone(known);
+    const stored = await this.#readAfterCatchUp(existing);
     // A task's record is written before its key and removed only after it finishes, so a missing record means
     // that it is gone.
-    if (stored === undefined && (known.isStored || definitions.hasEnded(known.id))) {
+    if (stored === undefined && (existing.isStored || definitions.hasEnded(existing.id))) {
       throw new QueueError(
         "gone",
-        `this was already submitted as task ${known.id}, which has finished and been removed; use another key to run it again`,
-        { field: asked.id === known.id ? "id" : "idempotencyKey" },
+        `this was already submitted as task ${existing.id}, which has finished and been removed; use another key to run it again`,
+        { field: submitted.id === existing.id ? "id" : "idempotencyKey" },
       );
     }
-    const fromLog = known.definition && this.#fromLog(known.definition);
-    const task = stored === "away" || stored === undefined ? fromLog : stored;
-    if (task === undefined || (stored === "away" && definitions.hasEnded(known.id))) {
+    const fromLog = existing.definition && this.#fromLog(existing.definition);
+    const task = stored === "unavailable" || stored === undefined ? fromLog : stored;
+    if (task === undefined || (stored === "unavailable" && definitions.hasEnded(existing.id))) {
       throw new QueueError("redis_unavailable", "the task exists but is not visible in Redis", {
         retryAfterMs: RETRY_AFTER_MS,
       });
@@ -127,21 +136,21 @@ export class SubmissionResponses {
   }
 
   /** Reads a task from Redis. A task that finished in the log counts as gone only once Redis has caught up. */
-  async #storedOrGone({ id, isStored }: Pick<Known, "id" | "isStored">) {
+  async #readAfterCatchUp({ id, isStored }: Pick<ExistingTask, "id" | "isStored">) {
     const { definitions, progress, committedLog } = this.#parts;
-    const stored = await this.#stored(id);
+    const stored = await this.#read(id);
     if (stored !== undefined || isStored === true || !definitions.hasEnded(id)) return stored;
     const isReached = await progress.reached(committedLog.appliedIndex());
-    return isReached ? this.#stored(id) : "away";
+    return isReached ? this.#read(id) : "unavailable";
   }
 
-  async #stored(id: string): Promise<Task | undefined | "away"> {
+  async #read(id: string): Promise<Task | undefined | "unavailable"> {
     const { reader, progress } = this.#parts;
     try {
       return await reader.reflecting(progress.readableIndex(), () => reader.getTask(id));
     } catch (error) {
       if (!isUnserved(error)) throw error;
-      return "away";
+      return "unavailable";
     }
   }
 }
@@ -150,8 +159,8 @@ export class SubmissionResponses {
  * The ID of the task that a submission resolved to.
  * @throws QueueError if that is unknown
  */
-function taskDecided(id: string, decided: Proposed["decided"] | undefined): string {
-  const task = decided?.get(id) ?? id;
+function resolvedIdOf(id: string, resolvedIds: CommitResult["resolvedIds"] | undefined): string {
+  const task = resolvedIds?.get(id) ?? id;
   if (typeof task !== "string") throw task;
   return task;
 }
@@ -159,23 +168,23 @@ function taskDecided(id: string, decided: Proposed["decided"] | undefined): stri
 // Brief responses. The first of several similar tasks in a call is returned in full. The rest refer to it,
 // because the caller already knows what it sent.
 
-/** Limits the cost of searching for a similar task. Further kinds are returned in full. */
-const MAX_KINDS = 16;
+/** Limits the cost of searching for a similar task. Tasks of further groups are returned in full. */
+const MAX_GROUPS = 16;
 
-interface Kind {
+interface Group {
   readonly first: TaskDefinition;
   /** Undefined if the task is not running. */
   readonly running: RunningTask | undefined;
-  readonly answer: SubmitTaskResult;
+  readonly response: SubmitTaskResult;
 }
 
-export class LikeTasks {
-  readonly #kinds: Kind[] = [];
+export class SimilarTasks {
+  readonly #groups: Group[] = [];
 
   constructor(readonly withoutData = false) {}
 
   /**
-   * Returns a reference to a similar task. Undefined for the first of its kind, which must be returned in full.
+   * Returns a reference to a similar task. Undefined for the first of its group, which must be returned in full.
    * @param position the position of this task's result
    */
   responseFor(
@@ -183,12 +192,13 @@ export class LikeTasks {
     running: RunningTask | undefined,
     position: number,
   ): SubmitTaskResult | undefined {
-    for (const kind of this.#kinds) {
-      if (isSameRun(kind.running, running) && isAlike(kind.first, task)) return kind.answer;
+    for (const group of this.#groups) {
+      if (isSameAssignment(group.running, running) && isAlike(group.first, task))
+        return group.response;
     }
-    if (this.#kinds.length < MAX_KINDS) {
-      const answer: SubmitTaskResult = { outcome: { $case: "like", value: position } };
-      this.#kinds.push({ first: task, running, answer });
+    if (this.#groups.length < MAX_GROUPS) {
+      const response: SubmitTaskResult = { outcome: { $case: "like", value: position } };
+      this.#groups.push({ first: task, running, response });
     }
     return undefined;
   }
@@ -197,7 +207,7 @@ export class LikeTasks {
 /**
  * Compares assignments. Tasks assigned as they are submitted share an entry, but may run on different nodes.
  */
-function isSameRun(one: RunningTask | undefined, other: RunningTask | undefined): boolean {
+function isSameAssignment(one: RunningTask | undefined, other: RunningTask | undefined): boolean {
   return (
     one?.fence === other?.fence &&
     one?.nodeId === other?.nodeId &&

@@ -21,42 +21,42 @@ import {
 } from "../../contract/input/define-task.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import { type Intake, type Release } from "./intake.js";
+import { type FlowController, type Release } from "./flow-controller.js";
 import {
-  type Known,
-  KnownTasks,
-  type KnownTasksParts,
-  type LookedUp,
-  type Proposed,
-} from "./known-tasks.js";
+  type ExistingTask,
+  Deduplicator,
+  type DeduplicatorParts,
+  type LookupResult,
+  type CommitResult,
+} from "./deduplicator.js";
 import type { KnownTypes } from "./known-types.js";
 import {
-  LikeTasks,
+  SimilarTasks,
   SubmissionResponses,
   type SubmissionResponsesParts,
 } from "./submission-responses.js";
-import { undecided, type UniqueDecisions } from "./unique-decisions.js";
+import { outcomeUnknown, type UniqueKeyOutcomes } from "./unique-key-outcomes.js";
 
-export interface SubmissionParts extends KnownTasksParts, SubmissionResponsesParts {
-  readonly reader: KnownTasksParts["reader"];
+export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
+  readonly reader: DeduplicatorParts["reader"];
   readonly admission: Pick<Admission, "admitSubmission">;
-  readonly intake: Pick<Intake, "enqueue" | "sliceBytes">;
+  readonly flowControl: Pick<FlowController, "enqueue" | "sliceBytes">;
   readonly proposer: Pick<EntryProposer, "submit" | "isClosed" | "lastExpiry" | "lastIndex">;
-  readonly decisions: UniqueDecisions;
+  readonly uniqueKeyOutcomes: UniqueKeyOutcomes;
   readonly defaults: SubmissionDefaults;
-  readonly types: Pick<KnownTypes, "settled" | "takes" | "whyNot">;
+  readonly types: Pick<KnownTypes, "waitForWorkers" | "accepts" | "rejectionMessage">;
   /** The active mesh version. Default: the latest. */
   readonly version?: () => number;
   /** Fences up to this index are from before a recovery. Default: there was none. */
   readonly recoveredIndex?: number | undefined;
   /** Converts an error into the result that the client receives. */
-  readonly refusal: (error: unknown) => SubmitTaskResult;
+  readonly toRejection: (error: unknown) => SubmitTaskResult;
 }
 
 interface Item {
   readonly position: number;
   readonly definition: TaskDefinition;
-  known: Known | undefined;
+  existing: ExistingTask | undefined;
 }
 
 /** The items of a request from position `from` up to, but not including, `to`. */
@@ -88,13 +88,13 @@ const INTERRUPTIONS: ReadonlySet<string> = new Set([
 
 export class Submissions {
   readonly #parts: SubmissionParts;
-  readonly #knownTasks: KnownTasks;
-  readonly #answers: SubmissionResponses;
+  readonly #deduplicator: Deduplicator;
+  readonly #responses: SubmissionResponses;
 
   constructor(parts: SubmissionParts) {
     this.#parts = parts;
-    this.#knownTasks = new KnownTasks(parts);
-    this.#answers = new SubmissionResponses(parts);
+    this.#deduplicator = new Deduplicator(parts);
+    this.#responses = new SubmissionResponses(parts);
   }
 
   /**
@@ -103,15 +103,15 @@ export class Submissions {
    * @throws QueueError "overloaded", "not_leader", "outcome_unknown"
    */
   async submit(request: SubmitTasksRequest, timeoutMs?: number): Promise<SubmitTaskResult[]> {
-    const { admission, intake, types, proposer } = this.#parts;
+    const { admission, flowControl, types, proposer } = this.#parts;
     admission.admitSubmission();
     this.#rejectExpired(request);
-    await types.settled(request.items);
+    await types.waitForWorkers(request.items);
     const results: SubmitTaskResult[] = request.items.map(() => NO_RESULT);
     const call: Call = { request, results, acceptedIds: new Set(), proposed: undefined };
-    const slices = slicesOf(request.items, intake.sliceBytes);
+    const slices = slicesOf(request.items, flowControl.sliceBytes);
     const sizes = slices.map(({ bytes }) => bytes);
-    const starts = intake.enqueue({ sender: request.sender, timeoutMs }, sizes);
+    const starts = flowControl.enqueue({ sender: request.sender, timeoutMs }, sizes);
     try {
       await Promise.all(slices.map((slice, at) => this.#submitSlice(call, slice, starts[at])));
     } catch (error) {
@@ -129,10 +129,14 @@ export class Submissions {
     this.#parts.admission.admitSubmission();
     const request = { items: [], resend: false };
     const call: Call = { request, results: [], acceptedIds: new Set(), proposed: undefined };
-    await this.#knownTasks.ready([definition], false);
-    const found = await this.#knownTasks.lookUp([definition], false);
-    const taken = this.#rejectUnseen([{ position: 0, definition, known: undefined }], found, call);
-    await this.#respondToAll(taken, await this.#reserveFresh(taken).proposed, call);
+    await this.#deduplicator.ready([definition], false);
+    const found = await this.#deduplicator.lookUp([definition], false);
+    const accepted = this.#deduplicate(
+      [{ position: 0, definition, existing: undefined }],
+      found,
+      call,
+    );
+    await this.#respondToAll(accepted, await this.#proposeNew(accepted).proposed, call);
     return call.results[0] ?? NO_RESULT;
   }
 
@@ -145,26 +149,26 @@ export class Submissions {
     try {
       const items = this.#defineAll(call, slice);
       const definitions = items.map(({ definition }) => definition);
-      await this.#knownTasks.ready(definitions, resend);
+      await this.#deduplicator.ready(definitions, resend);
       const matchingFinished = items
         .filter(({ position }) => call.request.items[position]?.matchesFinished === true)
         .map(({ definition }) => definition);
       const { proposer } = this.#parts;
       const hasDependencies = definitions.some(({ after }) => after.length > 0);
-      let found: LookedUp;
+      let found: LookupResult;
       let expiry: unknown;
       do {
         // Retention may remove a dependency after it was looked up.
         expiry = proposer.lastExpiry;
-        found = await this.#knownTasks.lookUp(definitions, resend, matchingFinished);
+        found = await this.#deduplicator.lookUp(definitions, resend, matchingFinished);
         await previous;
       } while (hasDependencies && expiry !== proposer.lastExpiry);
       // Do not await between here and the proposal, so that no other submission can interleave.
-      const taken = this.#rejectUnseen(items, found, call);
-      const fresh = this.#reserveFresh(taken);
+      const accepted = this.#deduplicate(items, found, call);
+      const fresh = this.#proposeNew(accepted);
       markProposed();
-      const proposed = await fresh.proposed;
-      await this.#respondToAll(taken, proposed, call);
+      const commit = await fresh.proposed;
+      await this.#respondToAll(accepted, commit, call);
     } finally {
       markProposed();
       release?.();
@@ -174,24 +178,26 @@ export class Submissions {
   #defineAll({ request, results }: Call, { from, to }: Slice): Item[] {
     const items: Item[] = [];
     const nowMs = this.#parts.now();
-    request.items.slice(from, to).forEach((asked, at) => {
+    request.items.slice(from, to).forEach((submitted, at) => {
       const position = from + at;
       try {
-        items.push({ position, definition: this.#define(asked, nowMs), known: undefined });
+        items.push({ position, definition: this.#define(submitted, nowMs), existing: undefined });
       } catch (error) {
-        results[position] = this.#parts.refusal(error);
+        results[position] = this.#parts.toRejection(error);
       }
     });
     return items;
   }
 
-  async #respondToAll(items: readonly Item[], proposed: Proposed, call: Call): Promise<void> {
+  async #respondToAll(items: readonly Item[], commit: CommitResult, call: Call): Promise<void> {
     const others: Promise<void>[] = [];
-    const brief = call.request.brief === true ? new LikeTasks(call.request.withoutData) : undefined;
+    const brief =
+      call.request.brief === true ? new SimilarTasks(call.request.withoutData) : undefined;
     for (const item of items) {
-      const own = item.known === undefined ? this.#answers.ofOwn(item, proposed, brief) : undefined;
-      if (own === undefined) others.push(this.#respondToOther(item, proposed, call));
-      else call.results[item.position] = own;
+      const created =
+        item.existing === undefined ? this.#responses.forCreated(item, commit, brief) : undefined;
+      if (created === undefined) others.push(this.#respondToDuplicate(item, commit, call));
+      else call.results[item.position] = created;
     }
     if (others.length > 0) await Promise.all(others);
   }
@@ -207,9 +213,9 @@ export class Submissions {
    * Validates a task and applies its defaults.
    * @throws QueueError "invalid_field", "unknown_type"
    */
-  async define(asked: SubmitTaskRequest): Promise<TaskDefinition> {
-    await this.#parts.types.settled([asked]);
-    return this.#define(asked, this.#parts.now());
+  async define(submitted: SubmitTaskRequest): Promise<TaskDefinition> {
+    await this.#parts.types.waitForWorkers([submitted]);
+    return this.#define(submitted, this.#parts.now());
   }
 
   /** @throws QueueError "invalid_field" */
@@ -217,19 +223,24 @@ export class Submissions {
     return defineEdit(request, this.#parts.now(), this.#parts.defaults.maxDataBytes);
   }
 
-  #define(asked: SubmitTaskRequest, nowMs: number): TaskDefinition {
+  #define(submitted: SubmitTaskRequest, nowMs: number): TaskDefinition {
     const { defaults, types, recoveredIndex = 0 } = this.#parts;
-    const id = asked.id === "" ? ulid(nowMs) : asked.id;
-    const definition = defineTask(asked, id, nowMs, defaults);
+    const id = submitted.id === "" ? ulid(nowMs) : submitted.id;
+    const definition = defineTask(submitted, id, nowMs, defaults);
     // Such a child could be based on steps, or belong to a parent, that the recovery has discarded.
-    const { parentFence = Infinity } = asked;
+    const { parentFence = Infinity } = submitted;
     if (parentFence <= recoveredIndex) throw attemptEnded(definition.parent, parentFence);
-    if (asked.acceptsUnknownType !== true && !types.takes(definition.type, definition.queue)) {
-      throw new QueueError("unknown_type", types.whyNot(definition.type), { field: "type" });
+    if (
+      submitted.acceptsUnknownType !== true &&
+      !types.accepts(definition.type, definition.queue)
+    ) {
+      throw new QueueError("unknown_type", types.rejectionMessage(definition.type), {
+        field: "type",
+      });
     }
     const version = this.#parts.version?.() ?? SPOKEN_VERSION;
     // An older leader does not index finished tasks by key.
-    if (asked.matchesFinished === true && version < TASK_CONTROL_SINCE) {
+    if (submitted.matchesFinished === true && version < TASK_CONTROL_SINCE) {
       throw notUpgraded("matchesFinished", TASK_CONTROL_SINCE);
     }
     return asSpoken(definition, version);
@@ -240,85 +251,89 @@ export class Submissions {
    *
    * @returns the items that were not rejected
    */
-  #rejectUnseen(items: readonly Item[], found: LookedUp, call: Call): Item[] {
-    const known = this.#knownTasks;
-    const { results, acceptedIds: before } = call;
+  #deduplicate(items: readonly Item[], found: LookupResult, call: Call): Item[] {
+    const deduplicator = this.#deduplicator;
+    const { results, acceptedIds: earlierIds } = call;
     return items.filter((item) => {
       const { definition } = item;
-      item.known = known.known(definition, found);
-      const refusal =
-        item.known === undefined ? known.rejectionOf(definition, found, before) : undefined;
-      if (refusal === undefined) before.add(definition.id);
-      else results[item.position] = this.#parts.refusal(refusal);
-      return refusal === undefined;
+      item.existing = deduplicator.find(definition, found);
+      const rejection =
+        item.existing === undefined
+          ? deduplicator.rejectionOf(definition, found, earlierIds)
+          : undefined;
+      if (rejection === undefined) earlierIds.add(definition.id);
+      else results[item.position] = this.#parts.toRejection(rejection);
+      return rejection === undefined;
     });
   }
 
   /** Proposes the new items. An ID or key that repeats within a request counts once. */
-  #reserveFresh(items: readonly Item[]): { readonly proposed: Promise<Proposed> } {
+  #proposeNew(items: readonly Item[]): { readonly proposed: Promise<CommitResult> } {
     const fresh: TaskDefinition[] = [];
-    let settle: (outcome: Promise<Proposed>) => void = () => undefined;
-    const committed = new Promise<Proposed>((resolve) => (settle = resolve));
+    let settle: (outcome: Promise<CommitResult>) => void = () => undefined;
+    const committed = new Promise<CommitResult>((resolve) => (settle = resolve));
     // Avoid an unhandled rejection if no duplicate waits for this promise.
     committed.catch(() => undefined);
     for (const item of items) {
       const { definition } = item;
-      item.known ??= this.#knownTasks.underWay(definition);
-      if (item.known !== undefined) continue;
+      item.existing ??= this.#deduplicator.findInFlight(definition);
+      if (item.existing !== undefined) continue;
       fresh.push(definition);
-      this.#knownTasks.begin(definition, committed);
+      this.#deduplicator.begin(definition, committed);
     }
     const proposed = this.#propose(fresh).finally(() => {
-      for (const definition of fresh) this.#knownTasks.end(definition);
+      for (const definition of fresh) this.#deduplicator.end(definition);
     });
     settle(proposed);
     return { proposed };
   }
 
-  async #propose(tasks: readonly TaskDefinition[]): Promise<Proposed> {
-    const decisions = tasks
+  async #propose(tasks: readonly TaskDefinition[]): Promise<CommitResult> {
+    const tracked = tasks
       .filter(mayMatchExisting)
-      .map((task) => ({ task, decision: this.#parts.decisions.expect(task.id) }));
+      .map((task) => ({ task, outcome: this.#parts.uniqueKeyOutcomes.track(task.id) }));
     try {
       const index = tasks.length === 0 ? 0 : await this.#parts.proposer.submit(tasks);
-      const decided = decisions.map(async ({ task, decision }) => {
-        const known = decision.at(index).then((told) => told ?? this.#standsFor(task, index));
-        return [task.id, await known.catch(asQueueError)] as const;
+      const resolvedIds = tracked.map(async ({ task, outcome }) => {
+        const resolvedId = outcome
+          .wait(index)
+          .then((existingId) => existingId ?? this.#readResolvedId(task, index));
+        return [task.id, await resolvedId.catch(asQueueError)] as const;
       });
-      return { index, decided: new Map(await Promise.all(decided)) };
+      return { index, resolvedIds: new Map(await Promise.all(resolvedIds)) };
     } finally {
-      for (const { decision } of decisions) decision.drop();
+      for (const { outcome } of tracked) outcome.drop();
     }
   }
 
   /** The task that the submission at `index` has become, read in Redis after it was applied. */
-  async #standsFor(task: TaskDefinition, index: number): Promise<string> {
+  async #readResolvedId(task: TaskDefinition, index: number): Promise<string> {
     const { id, adoptsDuplicate, debounce } = task;
     const uniqueKey = uniqueKeyOf(task);
     const { reader } = this.#parts;
-    const existing = await reader.reflecting(index, () => reader.existing([id]));
-    if (existing.has(id)) return id;
+    const stored = await reader.reflecting(index, () => reader.existing([id]));
+    if (stored.has(id)) return id;
     // The current holder may not be the task that was adopted or merged into. A resend reports the right one.
-    if (adoptsDuplicate === true || debounce !== undefined) throw undecided();
+    if (adoptsDuplicate === true || debounce !== undefined) throw outcomeUnknown();
     const holders = await reader.reflecting(index, () => reader.holders([uniqueKey]));
     const holder = holders.get(uniqueKey);
-    if (holder === undefined) throw undecided();
+    if (holder === undefined) throw outcomeUnknown();
     return holder;
   }
 
   /** Responds to an item that resolved, or may have resolved, to another task. */
-  async #respondToOther(
-    { position, definition, known }: Item,
-    proposed: Proposed,
+  async #respondToDuplicate(
+    { position, definition, existing }: Item,
+    commit: CommitResult,
     { request, results }: Call,
   ): Promise<void> {
     // A parent submits its children again in later attempts, and then needs their current state.
     const isResend = request.resend && request.brief === true && definition.parent === "";
-    const answer =
-      known === undefined
-        ? this.#answers.ofDecided(definition, proposed)
-        : this.#answers.ofKnown(definition, known, isResend);
-    results[position] = await answer.catch(this.#parts.refusal);
+    const response =
+      existing === undefined
+        ? this.#responses.forKeyConflict(definition, commit)
+        : this.#responses.forDuplicate(definition, existing, isResend);
+    results[position] = await response.catch(this.#parts.toRejection);
   }
 }
 
@@ -346,7 +361,7 @@ function isInterrupted({ outcome }: SubmitTaskResult): boolean {
 }
 
 function asQueueError(error: unknown): QueueError {
-  if (isUnserved(error)) return undecided();
+  if (isUnserved(error)) return outcomeUnknown();
   if (error instanceof QueueError) return error;
   throw error;
 }

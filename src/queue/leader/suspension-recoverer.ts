@@ -25,7 +25,7 @@ export interface SuspensionRecovererParts {
   readonly slackMs?: (() => number) | undefined;
 }
 
-interface Presence {
+interface Liveness {
   /** When the process was last known to be alive. */
   aliveAtMs: number;
   /** When this leader first missed it. */
@@ -36,7 +36,7 @@ interface Presence {
 
 export class SuspensionRecoverer {
   readonly #parts: SuspensionRecovererParts;
-  readonly #presence = new WeakMap<WorkerProcess, Presence>();
+  readonly #liveness = new WeakMap<WorkerProcess, Liveness>();
   #isWaking = false;
 
   constructor(parts: SuspensionRecovererParts) {
@@ -49,15 +49,15 @@ export class SuspensionRecoverer {
     const nowMs = now();
     const due: ResumableSuspension[] = [];
     for (const process of suspensions.processes()) {
-      const presence = this.#presenceOf(process);
-      if (!this.#isGone(process, presence, nowMs) || presence.isRecovered || this.#isWaking)
+      const liveness = this.#livenessOf(process);
+      if (!this.#isGone(process, liveness, nowMs) || liveness.isRecovered || this.#isWaking)
         continue;
       const before = due.length;
       for (const suspension of process.unwoken) {
         if (due.length >= STEP_LIMITS.stepsPerCall) break;
-        if (suspension.atMs + PROVISIONAL_MS >= presence.aliveAtMs) due.push(suspension);
+        if (suspension.atMs + PROVISIONAL_MS >= liveness.aliveAtMs) due.push(suspension);
       }
-      presence.isRecovered = due.length === before && due.length < STEP_LIMITS.stepsPerCall;
+      liveness.isRecovered = due.length === before && due.length < STEP_LIMITS.stepsPerCall;
     }
     if (due.length === 0) return;
     this.#isWaking = true;
@@ -71,31 +71,31 @@ export class SuspensionRecoverer {
     for (const change of changes) {
       if (change.kind !== "released") continue;
       const suspension = this.#parts.suspensions.get(change.release.taskId);
-      if (suspension !== undefined) this.#presenceOf(suspension.process).isRecovered = false;
+      if (suspension !== undefined) this.#livenessOf(suspension.process).isRecovered = false;
     }
   }
 
-  #presenceOf(process: WorkerProcess): Presence {
-    let presence = this.#presence.get(process);
-    if (presence === undefined) {
+  #livenessOf(process: WorkerProcess): Liveness {
+    let liveness = this.#liveness.get(process);
+    if (liveness === undefined) {
       // The previous leader may have missed it just before its term ended.
       const aliveAtMs = this.#parts.previousTermEndMs - REATTACH_MS;
-      presence = { aliveAtMs, missedAtMs: undefined, isRecovered: false };
-      this.#presence.set(process, presence);
+      liveness = { aliveAtMs, missedAtMs: undefined, isRecovered: false };
+      this.#liveness.set(process, liveness);
     }
-    return presence;
+    return liveness;
   }
 
-  #isGone({ workerId, startedAtMs }: WorkerProcess, presence: Presence, nowMs: number): boolean {
+  #isGone({ workerId, startedAtMs }: WorkerProcess, liveness: Liveness, nowMs: number): boolean {
     const worker = this.#parts.workers.get(workerId);
     if (worker?.connected === true && !worker.silent) {
       if (worker.hello.startedAtMs !== startedAtMs) return true;
-      presence.aliveAtMs = nowMs;
-      presence.missedAtMs = undefined;
-      presence.isRecovered = false;
+      liveness.aliveAtMs = nowMs;
+      liveness.missedAtMs = undefined;
+      liveness.isRecovered = false;
       return false;
     }
-    presence.missedAtMs ??= nowMs;
-    return nowMs - presence.missedAtMs >= REATTACH_MS + (this.#parts.slackMs?.() ?? 0);
+    liveness.missedAtMs ??= nowMs;
+    return nowMs - liveness.missedAtMs >= REATTACH_MS + (this.#parts.slackMs?.() ?? 0);
   }
 }

@@ -9,7 +9,7 @@ import type { VariableOutcome, VariableWrite } from "../../gen/mesh/v1/variable.
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import type { Intake } from "./intake.js";
+import type { FlowController } from "./flow-controller.js";
 import type { RedisProgress } from "./redis-progress.js";
 
 /** Limits of one command. The first write is always taken. */
@@ -19,7 +19,7 @@ const MAX_BYTES = 512 * 1_024;
 const RETRY = { retryAfterMs: 200 };
 
 export interface VariableWriterParts {
-  readonly intake: Pick<Intake, "enqueue">;
+  readonly flowControl: Pick<FlowController, "enqueue">;
   readonly proposer: Pick<EntryProposer, "command">;
   readonly progress: Pick<RedisProgress, "state" | "reached">;
   readonly admission: Pick<Admission, "admitSteps">;
@@ -49,16 +49,16 @@ export class VariableWriter {
 
   /** Returns the outcome, and the log index of the write. @throws QueueError */
   async write(queue: string, write: VariableWrite): Promise<[VariableOutcome, number]> {
-    const { intake, progress, admission } = this.#parts;
+    const { flowControl, progress, admission } = this.#parts;
     checkWrite(write);
-    if (progress.state.kind !== "in-step") {
+    if (progress.state.kind !== "in-sync") {
       const message = "variables cannot be written until Redis is available";
       throw new QueueError("redis_unavailable", message, RETRY);
     }
     // As with steps, running tasks may need them to finish, so they are accepted while Redis is full.
     admission.admitSteps();
     const bytes = ITEM_CREDIT_BYTES + bytesOf(write);
-    const release = await intake.enqueue({}, [bytes])[0];
+    const release = await flowControl.enqueue({}, [bytes])[0];
     const id = `${this.#idPrefix}${(this.#count += 1).toString(36)}`;
     this.#outcomes.set(id, undefined);
     try {
@@ -72,7 +72,7 @@ export class VariableWriter {
     }
   }
 
-  learn({ variableWrites = [] }: ApplyOutcome): void {
+  handleOutcome({ variableWrites = [] }: ApplyOutcome): void {
     for (const [id, outcome] of variableWrites) {
       if (this.#outcomes.has(id)) this.#outcomes.set(id, outcome);
     }

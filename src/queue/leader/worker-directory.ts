@@ -24,7 +24,7 @@ const OVERDUE_MS = 1_000;
 /** For attempts shorter than this, a node's throughput depends mainly on how fast its slots are refilled. */
 const SHORT_ATTEMPT_MS = 50;
 /** The share of its slots that a node keeps, however far ahead of the others it is. */
-const AHEAD_SHARE = 0.5;
+const MIN_SLOT_SHARE = 0.5;
 /** Weight of the newest attempt in a node's mean duration. */
 const DURATION_WEIGHT = 0.05;
 /** Decay factor applied to recent assignments on each `review`. */
@@ -153,7 +153,7 @@ export class WorkerDirectory {
     return false;
   }
 
-  askedLeaseMs(id: string): number {
+  requestedLeaseMs(id: string): number {
     return this.#workers.get(id)?.hello.leaseMs ?? this.#leaseMs;
   }
 
@@ -175,7 +175,7 @@ export class WorkerDirectory {
   }
 
   /** Records a probe result. A node that only peers can reach gets no work from this leader. */
-  noteReachability(id: string, reachability: Reachability): void {
+  setReachability(id: string, reachability: Reachability): void {
     const worker = this.#workers.get(id);
     if (worker !== undefined) worker.reachability = reachability;
   }
@@ -190,7 +190,7 @@ export class WorkerDirectory {
    * Marks workers that are overdue or silent. They get no tasks until they renew their lease. A departed
    * external worker is removed, because each of its processes has a new ID.
    */
-  noteSilent(nowMs: number, slackMs = 0): void {
+  markSilent(nowMs: number, slackMs = 0): void {
     for (const worker of this.#workers.values()) {
       const hasExpired = this.isLost(worker.id, nowMs, worker.leaseMs);
       const isLate =
@@ -212,8 +212,8 @@ export class WorkerDirectory {
   /** Whether the worker can be given tasks when it has a free slot. */
   takesWork(worker: AttachedWorker): boolean {
     const { connected, leased, overdue, reachability } = worker;
-    const isHeard = connected && !overdue && reachability === "direct";
-    return isHeard && leased && worker.hello.paused !== true && !this.isDraining(worker);
+    const isReachable = connected && !overdue && reachability === "direct";
+    return isReachable && leased && worker.hello.paused !== true && !this.isDraining(worker);
   }
 
   /** A one-word state for diagnostics. */
@@ -237,7 +237,7 @@ export class WorkerDirectory {
       if (credit === 0) continue;
       const capacity = worker.hello.concurrency + (credit ?? 0);
       const lead = leadOf(worker, policy.shareOf(worker), perShare);
-      const heldBack = Math.min(lead, capacity * (1 - AHEAD_SHARE));
+      const heldBack = Math.min(lead, capacity * (1 - MIN_SLOT_SHARE));
       const freeSlots = Math.ceil(capacity - heldBack) - worker.running;
       if (freeSlots > 0) openings.push({ worker, freeSlots });
     }

@@ -1,15 +1,18 @@
-// The pending tasks in the leader's memory: a window on each line (line.ts), within one shared budget.
-// pending-turn.ts decides their order, and leader/backlog.ts refills the windows from Redis.
-// docs/internals/queue.md defines the terms.
+// The pending tasks in the leader's memory: a cache of the backlog in Redis, within one shared budget.
+// scheduling-round.ts decides their order, and leader/backlog.ts refills the cache.
+//
+// Tasks are grouped into lines, one for each combination of queue, priority, type and labels (line.ts).
+// A line has one flow for each concurrency key (flow.ts). A task's sequence is its position in submission order.
 import { type QueueGate, QueueGates } from "../controls/queue-gates.js";
 import { submissionIndex } from "../state/committed-entry.js";
 import { keyOf, type LineId, lineName, parseLineName } from "../task/backlog-query.js";
 import type { PendingTask } from "../task/pending-task.js";
-import { Line, type LineContext } from "./line.js";
-import { PendingTurn, Tiers } from "./pending-turn.js";
+import type { LineContext } from "./line-cache.js";
+import { Line } from "./line.js";
+import { SchedulingRound, PriorityLevels } from "./scheduling-round.js";
 
 export interface PendingLimits {
-  /** The tasks, of about 300 bytes each, that the lines share. The windows are trimmed at twice as many. */
+  /** The tasks, of about 300 bytes each, that the lines share. They are trimmed at twice as many. */
   readonly maxTasks: number;
   readonly minLineCapacity: number;
   /** A flow is refilled at this many tasks, or at half its capacity if that is less. */
@@ -39,7 +42,7 @@ export class PendingSet {
   readonly #limits: PendingLimits;
   readonly #isServed: (line: LineId) => boolean;
   readonly #context: LineContext;
-  readonly #tiers: Tiers;
+  readonly #levels: PriorityLevels;
   readonly #lines = new Map<string, Line>();
   readonly #paused = new Set<Line>();
   /** Consecutive tasks usually share a line, and this saves building its name for each. */
@@ -51,7 +54,7 @@ export class PendingSet {
   constructor({ limits = PENDING_LIMITS, gate, agingMs = 0, isServed }: PendingSetOptions = {}) {
     this.#limits = limits;
     this.#isServed = isServed ?? (() => true);
-    this.#tiers = new Tiers(agingMs);
+    this.#levels = new PriorityLevels(agingMs);
     this.#context = {
       gate: gate ?? new QueueGates(),
       byId: new Map(),
@@ -92,7 +95,7 @@ export class PendingSet {
       this.isOrdered(queue)
     ) {
       // A manually retried task displaces a younger head.
-      for (const line of this.#tiers.linesOf(queue)) line.hideKey(concurrencyKey, sequence);
+      for (const line of this.#levels.linesOf(queue)) line.evictKey(concurrencyKey, sequence);
     }
     this.#line(task).add(task, index);
     this.#trim();
@@ -102,7 +105,7 @@ export class PendingSet {
   addHead(task: PendingTask): void {
     if (!this.isOrdered(task.queue) || this.get(task.id) !== undefined) return;
     // A child that was the head in its parent's place loses that place with the parent.
-    for (const line of this.#tiers.linesOf(task.queue)) line.hideKey(keyOf(task), task.sequence);
+    for (const line of this.#levels.linesOf(task.queue)) line.evictKey(keyOf(task), task.sequence);
     this.#line(task).addHead(task);
   }
 
@@ -113,10 +116,10 @@ export class PendingSet {
     return task;
   }
 
-  /** The tasks to start now. A turn is invalid once anything else adds or removes a task. */
-  turn(nowMs: number): PendingTurn {
-    return new PendingTurn({
-      tiers: this.#tiers,
+  /** The tasks to start now. A round is invalid once anything else adds or removes a task. */
+  startRound(nowMs: number): SchedulingRound {
+    return new SchedulingRound({
+      levels: this.#levels,
       gate: this.#context.gate,
       nowMs,
       take: this.#take,
@@ -125,7 +128,7 @@ export class PendingSet {
 
   /** The key has dropped below its concurrency limit. */
   unblock(queue: string, key: string): void {
-    for (const line of this.#tiers.linesOf(queue)) line.unblock(key);
+    for (const line of this.#levels.linesOf(queue)) line.unblock(key);
   }
 
   /** The gate has new controls for the queue. */
@@ -133,8 +136,8 @@ export class PendingSet {
     const orderChanged = wasOrdered !== this.isOrdered(queue);
     // An ordered queue does not keep lines that contain no head.
     if (orderChanged && wasOrdered) this.needsListing = true;
-    for (const line of this.#tiers.linesOf(queue)) {
-      if (orderChanged) line.hideAllKeys();
+    for (const line of this.#levels.linesOf(queue)) {
+      if (orderChanged) line.evictAllKeys();
       line.unblockAll();
       if (this.#context.gate.isPaused(queue)) {
         this.#paused.add(line);
@@ -147,16 +150,16 @@ export class PendingSet {
   reopen(): void {
     this.needsListing = true;
     for (const line of this.#lines.values()) {
-      if (this.isOrdered(line.queue)) line.hideAllKeys();
+      if (this.isOrdered(line.queue)) line.evictAllKeys();
       line.isListed = false;
     }
   }
 
   /** Redis has tasks in this line. Returns false if the line is left there. */
-  listed(name: string): boolean {
+  addListedLine(name: string): boolean {
     const id = parseLineName(name);
-    const hasRoom = this.#lines.size < this.#limits.maxLines || this.#lines.has(name);
-    if (!hasRoom && !this.#isServed(id)) return false;
+    const isWithinLimit = this.#lines.size < this.#limits.maxLines || this.#lines.has(name);
+    if (!isWithinLimit && !this.#isServed(id)) return false;
     const line = this.#line(id);
     if (!line.isListed) line.reopen();
     line.isListed = true;
@@ -168,7 +171,7 @@ export class PendingSet {
     const before = this.#lines.size;
     for (const line of this.#lines.values()) {
       if (this.#lines.size <= this.#limits.maxLines) break;
-      if (!line.isWritten || this.#isServed(line)) continue;
+      if (!line.isApplied || this.#isServed(line)) continue;
       line.trim(0);
       this.#close(line);
     }
@@ -189,7 +192,7 @@ export class PendingSet {
   /** The lines that need a read, by ascending priority. */
   linesToRead(nowMs: number): Line[] {
     const lines: Line[] = [];
-    for (const line of this.#lines.values()) if (line.needsRead(nowMs)) lines.push(line);
+    for (const line of this.#lines.values()) if (line.loader.needsRead(nowMs)) lines.push(line);
     return lines.sort((a, b) => a.priority - b.priority);
   }
 
@@ -198,7 +201,7 @@ export class PendingSet {
     if (line.isIdle) this.#close(line);
   };
 
-  /** Windows that filled before other lines or keys appeared exceed their share. */
+  /** Lines that filled before other lines or keys appeared exceed their share. */
   #trim(): void {
     this.#sizeAfterTrim = Math.min(this.#sizeAfterTrim, this.size);
     const { maxTasks } = this.#limits;
@@ -214,7 +217,7 @@ export class PendingSet {
     if (line === undefined) {
       line = new Line(name, id, this.#context);
       this.#lines.set(name, line);
-      this.#tiers.add(line);
+      this.#levels.add(line);
       if (this.#context.gate.isPaused(id.queue)) this.#paused.add(line);
     }
     this.#lastLine = line;
@@ -225,7 +228,7 @@ export class PendingSet {
     this.#lastLine = undefined;
     this.#lines.delete(line.name);
     this.#paused.delete(line);
-    this.#tiers.delete(line);
+    this.#levels.delete(line);
   }
 }
 

@@ -56,7 +56,7 @@ export interface ScheduleOperations {
   /** Resolves once the command is applied to the table. A resend gets the original response. */
   run(operation: Operation | undefined, kind: NonNullable<Command["kind"]>): Promise<Operated>;
   /** Like `run`, for a call that is being rejected. @throws the error */
-  refuse(operation: Operation | undefined, error: QueueError): Promise<Operated>;
+  reject(operation: Operation | undefined, error: QueueError): Promise<Operated>;
   /** Whether no earlier try has taken effect. @throws QueueError "invalid_field", "expired" */
   isNew(operation: Operation | undefined): boolean;
 }
@@ -303,7 +303,7 @@ export class Schedules {
       act = await prepare();
     } catch (error) {
       if (!(error instanceof QueueError) || error.code === "not_leader") throw error;
-      return this.#parts.operations.refuse(operation, error);
+      return this.#parts.operations.reject(operation, error);
     }
     return act();
   }

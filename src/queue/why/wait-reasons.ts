@@ -13,7 +13,7 @@ type StandingsPolicy = Pick<BalancerPolicy, "shareOf">;
 /** Whether Redis is keeping up with the log. */
 export interface RedisStanding {
   readonly state:
-    { readonly kind: "in-step" } | { readonly kind: "waiting" | "stuck"; readonly reason: string };
+    { readonly kind: "in-sync" } | { readonly kind: "waiting" | "stuck"; readonly reason: string };
   /** Whether the backlog in Redis has been scanned in this term. */
   readonly isRead: boolean;
 }
@@ -144,9 +144,9 @@ export class WaitReasons {
   #redisReasons(id: string, { redisIndex, appliedIndex }: Standing): Reason[] {
     if (this.#parts.isInMemory(id)) return [];
     const { state, isRead } = this.#parts.redis();
-    const isBehind = state.kind !== "in-step" || !isRead || redisIndex < appliedIndex;
+    const isBehind = state.kind !== "in-sync" || !isRead || redisIndex < appliedIndex;
     if (!isBehind) return [];
-    const why = state.kind === "in-step" ? "" : ` (${state.reason})`;
+    const why = state.kind === "in-sync" ? "" : ` (${state.reason})`;
     const message = `it must be loaded from Redis, which is behind the log${why}: Redis has applied entry ${redisIndex} of ${appliedIndex}`;
     return [reason("redis_behind", message, { count: redisIndex, limit: appliedIndex })];
   }

@@ -23,15 +23,15 @@ const CONTEXT = {
 function leader({ version = 4, confirms = true } = {}) {
   const commands: WriteVariablesCommand[] = [];
   const variables: VariableWriter = new VariableWriter({
-    intake: { enqueue: () => [] },
+    flowControl: { enqueue: () => [] },
     admission: { admitSteps: () => undefined },
-    progress: { state: { kind: "in-step" }, reached: () => Promise.resolve(confirms) },
+    progress: { state: { kind: "in-sync" }, reached: () => Promise.resolve(confirms) },
     proposer: {
       command: (kind) => {
         if (kind.$case !== "writeVariables") throw new Error(`unexpected ${kind.$case}`);
         const index = commands.push(kind.value);
         const written = kind.value.writes.map(({ id }) => [id, VariableOutcome.WRITTEN] as const);
-        if (confirms) variables.learn({ ...emptyOutcome(index), variableWrites: written });
+        if (confirms) variables.handleOutcome({ ...emptyOutcome(index), variableWrites: written });
         return Promise.resolve(index);
       },
     },

@@ -68,7 +68,7 @@ test("per-key limits wait for mesh version 3", () => {
   expect(table.limitsOf("mail")).toEqual(limits(3));
   const controls = new QueueControls(
     table,
-    { run: () => expect.fail(), refuse: () => expect.fail() },
+    { run: () => expect.fail(), reject: () => expect.fail() },
     () => 2,
   );
   expect(() => controls.limit(undefined, "mail", mail)).toThrow("perKey requires mesh version 3");

@@ -6,7 +6,7 @@ import type { QueueLimits } from "../../../src/gen/mesh/v1/queue.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import { NO_LIMITS } from "../../../src/queue/state/queue-table.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
-import type { Runnable } from "../../../src/queue/pending/pending-turn.js";
+import type { Runnable } from "../../../src/queue/pending/scheduling-round.js";
 import { lineName } from "../../../src/queue/task/backlog-query.js";
 import { NOW_MS, pendingTask, runningTask } from "../../support/queue-fixtures.js";
 
@@ -37,7 +37,7 @@ class Order {
 
   /** Starts up to `count` tasks in one turn, and returns their queues. */
   start(count: number): string[] {
-    const turn = this.pending.turn(this.nowMs);
+    const turn = this.pending.startRound(this.nowMs);
     const queues: string[] = [];
     while (queues.length < count) {
       const task = turn.take(() => true);
@@ -144,7 +144,7 @@ describe("priority", () => {
     order.add("default", 1, 0);
     order.add("b", 20, 5);
 
-    const turn = order.pending.turn(order.nowMs);
+    const turn = order.pending.startRound(order.nowMs);
     const plain: Runnable = ({ requires }) => requires.length === 0;
 
     expect(counts(Array.from({ length: 20 }, () => turn.take(plain)?.queue ?? ""))).toEqual({
@@ -171,7 +171,7 @@ describe("a blocked queue", () => {
   test("is not read from Redis while it is paused", () => {
     const order = new Order();
     order.set("held", {}, true);
-    order.pending.listed(lineName(pendingTask("a", 1, { queue: "held" })));
+    order.pending.addListedLine(lineName(pendingTask("a", 1, { queue: "held" })));
 
     expect(order.pending.linesToRead(NOW_MS)).toEqual([]);
   });
@@ -209,7 +209,7 @@ describe("a blocked queue", () => {
     order.set("slow", { rate: { count: 1, perMs: 250, burst: 1 } });
     order.add("slow", 2);
     order.add("free", 1);
-    const turn = order.pending.turn(order.nowMs);
+    const turn = order.pending.startRound(order.nowMs);
     const queues = [1, 2, 3].map(() => turn.take(() => true)?.queue);
 
     expect(queues).toEqual(["slow", "free", undefined]);

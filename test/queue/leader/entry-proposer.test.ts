@@ -7,7 +7,7 @@ import { stepsOf } from "../../../src/queue/state/operation-steps.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
 import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
-import { EndOfTurn } from "../../../src/queue/leader/end-of-turn.js";
+import { CoalescingTrigger } from "../../../src/queue/leader/coalescing-trigger.js";
 import { EntryProposer } from "../../../src/queue/leader/entry-proposer.js";
 import { SpeculativeState } from "../../../src/queue/leader/speculative-state.js";
 import { OperationTable } from "../../../src/queue/state/operation-table.js";
@@ -45,9 +45,9 @@ function openProposer() {
     ...{ table, workers, gates, pending, promotions },
     operations: new OperationTable(),
   });
-  const turn = new EndOfTurn(() => void proposer.propose());
+  const proposalTrigger = new CoalescingTrigger(() => void proposer.propose());
   const proposer: EntryProposer = new EntryProposer({
-    ...{ log, speculativeState, pending, workers, promotions, turn },
+    ...{ log, speculativeState, pending, workers, promotions, proposalTrigger },
     policy: new LeastLoadedPolicy(),
     placements: new Placements(),
     now: () => NOW_MS,
@@ -314,12 +314,12 @@ describe("a large submission", () => {
     const { proposer, log } = await openRunning();
     proposer.finish(completed("a", 1));
 
-    const inPart = proposer.submit(tasks(150));
+    const partlyProposed = proposer.submit(tasks(150));
     const behind = proposer.submit(tasks(1, "behind"));
     await turns();
     log.loseAll();
 
-    await expect(inPart).rejects.toMatchObject({ code: "outcome_unknown" });
+    await expect(partlyProposed).rejects.toMatchObject({ code: "outcome_unknown" });
     await expect(behind).rejects.toMatchObject({ code: "not_leader" });
   });
 });

@@ -15,14 +15,14 @@ beforeEach(() => {
 });
 afterEach(() => vi.useRealTimers());
 
-/** Starts waiting for a type. `became` returns the outcome so far. */
-function wait(type: string): { readonly became: () => string } {
-  let became = "waits";
-  types.settled([{ type }]).then(
-    () => (became = types.takes(type) ? "taken" : "unknown"),
-    (error: unknown) => (became = String(error)),
+/** Starts waiting for a type. `outcomeSoFar` returns the outcome so far. */
+function wait(type: string): { readonly outcomeSoFar: () => string } {
+  let outcomeSoFar = "waits";
+  types.waitForWorkers([{ type }]).then(
+    () => (outcomeSoFar = types.accepts(type) ? "taken" : "unknown"),
+    (error: unknown) => (outcomeSoFar = String(error)),
   );
-  return { became: () => became };
+  return { outcomeSoFar: () => outcomeSoFar };
 }
 
 function attach(type: string): void {
@@ -34,42 +34,42 @@ describe("a type that no node handles", () => {
   test("is awaited while nodes may still be attaching to a new leader", async () => {
     const early = wait("mail");
     await vi.advanceTimersByTimeAsync(1_000);
-    expect(early.became()).toBe("waits");
+    expect(early.outcomeSoFar()).toBe("waits");
 
     attach("mail");
     await vi.advanceTimersByTimeAsync(0);
-    expect(early.became()).toBe("taken");
+    expect(early.outcomeSoFar()).toBe("taken");
   });
 
   test("is unknown once the wait limit has passed", async () => {
     const early = wait("mail");
     await vi.advanceTimersByTimeAsync(1_500);
-    expect(early.became()).toBe("unknown");
+    expect(early.outcomeSoFar()).toBe("unknown");
 
     const late = wait("mail");
     await vi.advanceTimersByTimeAsync(0);
-    expect(late.became()).toBe("unknown");
+    expect(late.outcomeSoFar()).toBe("unknown");
   });
 
   test("is awaited again after a node detaches", async () => {
     await vi.advanceTimersByTimeAsync(60_000);
     types.detached();
-    const asked = wait("mail");
+    const call = wait("mail");
     await vi.advanceTimersByTimeAsync(1_000);
-    expect(asked.became()).toBe("waits");
+    expect(call.outcomeSoFar()).toBe("waits");
     types.detached();
     await vi.advanceTimersByTimeAsync(1_000);
-    expect(asked.became()).toBe("waits");
+    expect(call.outcomeSoFar()).toBe("waits");
 
     await vi.advanceTimersByTimeAsync(500);
-    expect(asked.became()).toBe("unknown");
+    expect(call.outcomeSoFar()).toBe("unknown");
   });
 
   test("is left to the next leader when the term ends", async () => {
-    const asked = wait("mail");
+    const call = wait("mail");
     types.close();
     await vi.advanceTimersByTimeAsync(0);
 
-    expect(asked.became()).toContain("is no longer the leader");
+    expect(call.outcomeSoFar()).toContain("is no longer the leader");
   });
 });

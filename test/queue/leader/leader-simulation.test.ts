@@ -95,7 +95,7 @@ const always = (step: Step) => fc.constant(step);
 const node = fc.constantFrom("n1", "n2");
 
 /** Workers finish a run of tasks, which earns them prefetch credit for the steps that follow. */
-const busyStretch = queue.map((name): Step => async (leader, next) => {
+const runBurst = queue.map((name): Step => async (leader, next) => {
   for (let sent = 0; sent < 16; sent += 1) leader.submit(submission({ id: next(), queue: name }));
   for (let round = 0; round < 6; round += 1) {
     leader.report(0);
@@ -106,7 +106,7 @@ const busyStretch = queue.map((name): Step => async (leader, next) => {
 });
 
 const step = fc.oneof(
-  steps(2, busyStretch),
+  steps(2, runBurst),
   steps(6, submit),
   steps(1, resend),
   steps(
@@ -149,9 +149,9 @@ const step = fc.oneof(
   steps(
     2,
     fc.tuple(queue, limits).map(
-      ([name, asked]): Step =>
+      ([name, queueLimits]): Step =>
         (leader) =>
-          leader.limit(name, asked),
+          leader.limit(name, queueLimits),
     ),
   ),
   steps(

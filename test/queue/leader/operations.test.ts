@@ -68,31 +68,31 @@ describe("a duplicate call", () => {
 
   test("takes effect once if the copies share an entry or are in flight together", async () => {
     const leader = await waiting();
-    const asked = leader.newOperation();
+    const original = leader.newOperation();
 
-    const first = leader.operate(cancel(), asked);
-    const second = leader.operate(cancel(), asked);
+    const first = leader.operate(cancel(), original);
+    const second = leader.operate(cancel(), original);
     await turns(2);
-    const third = leader.operate(cancel(), asked);
+    const third = leader.operate(cancel(), original);
     await commitAll(leader);
 
-    const told = await Promise.all([first, second, third]);
-    expect(new Set(told.map(({ known }) => known.index)).size).toBe(1);
-    expect(told.filter(({ isFirst }) => isFirst).length).toBeGreaterThan(0);
+    const response = await Promise.all([first, second, third]);
+    expect(new Set(response.map(({ known }) => known.index)).size).toBe(1);
+    expect(response.filter(({ isFirst }) => isFirst).length).toBeGreaterThan(0);
     await leader.close();
   });
 
   test("does not cancel a task again that was retried and is running", async () => {
     const leader = await waiting();
-    const asked = leader.newOperation();
-    leader.cancel(ID, asked);
+    const original = leader.newOperation();
+    leader.cancel(ID, original);
     await commitAll(leader);
     leader.retry(ID);
     leader.attach("n1");
     await commitAll(leader);
     expect(leader.table.get(ID)?.nodeId).toBe("n1");
 
-    leader.cancel(ID, asked);
+    leader.cancel(ID, original);
     await commitAll(leader);
 
     expect(leader.table.get(ID)?.nodeId).toBe("n1");
@@ -103,13 +103,13 @@ describe("a duplicate call", () => {
 
   test("does not evict a retried task from memory", async () => {
     const leader = await waiting();
-    const asked = leader.newOperation();
-    leader.cancel(ID, asked);
+    const original = leader.newOperation();
+    leader.cancel(ID, original);
     await commitAll(leader);
     leader.retry(ID);
     await commitAll(leader);
 
-    leader.cancel(ID, asked);
+    leader.cancel(ID, original);
     await commitAll(leader);
     leader.attach("n1");
     await commitAll(leader);
@@ -124,8 +124,8 @@ describe("a duplicate call", () => {
     await commitAll(leader);
     leader.report(0, dead);
     await commitAll(leader);
-    const asked = leader.newOperation();
-    leader.retry(ID, asked);
+    const original = leader.newOperation();
+    leader.retry(ID, original);
     await commitAll(leader);
     await leader.changeLeader(0);
     await commitAll(leader);
@@ -133,7 +133,7 @@ describe("a duplicate call", () => {
     await commitAll(leader);
     expect(statusOf(leader)).toBe(TaskStatus.DEAD);
 
-    leader.retry(ID, asked);
+    leader.retry(ID, original);
     await commitAll(leader);
 
     expect(statusOf(leader)).toBe(TaskStatus.DEAD);
@@ -158,12 +158,12 @@ describe("calls from several clients in one entry", () => {
     await commitAll(leader);
     leader.attach("n1");
 
-    const told = kinds.map((kind) => leader.operate(kind()));
+    const response = kinds.map((kind) => leader.operate(kind()));
     await turns(1);
     leader.commit(1);
     await commitAll(leader);
 
-    const indexes = (await Promise.all(told)).map(({ known }) => known.index);
+    const indexes = (await Promise.all(response)).map(({ known }) => known.index);
     expect(new Set(indexes).size).toBe(1);
     expect(statusOf(leader)).toBe(expected);
     expect(leader.wrong).toEqual([]);
@@ -175,13 +175,13 @@ describe("calls from several clients in one entry", () => {
 describe("a late call", () => {
   test("has no effect once it has expired in log time", async () => {
     const leader = await waiting();
-    const asked = operation("late", leader.logNowMs);
+    const original = operation("late", leader.logNowMs);
 
-    const told = leader.operate(cancel(), asked);
-    told.catch(() => undefined);
+    const response = leader.operate(cancel(), original);
+    response.catch(() => undefined);
     await commitAll(leader);
 
-    await expect(told).rejects.toMatchObject({ code: "expired" });
+    await expect(response).rejects.toMatchObject({ code: "expired" });
     expect(statusOf(leader)).toBe(TaskStatus.PENDING);
     await leader.close();
   });
@@ -192,9 +192,9 @@ describe("a late call", () => {
   ])("is rejected if its expiry is %s", async (_what, aheadMs, said) => {
     const leader = await waiting();
     const expiresAtMs = Math.max(0, leader.logNowMs + aheadMs);
-    const told = leader.operate(cancel(), operation("wrong", expiresAtMs));
+    const response = leader.operate(cancel(), operation("wrong", expiresAtMs));
 
-    await expect(told).rejects.toMatchObject({
+    await expect(response).rejects.toMatchObject({
       code: "invalid_field",
       field: "operation.expiresAtMs",
       message: expect.stringContaining(said) as unknown,
@@ -205,31 +205,34 @@ describe("a late call", () => {
 
 test("a key reused with a different body is rejected", async () => {
   const leader = await waiting();
-  const asked = { ...leader.newOperation(), fingerprint: "one" };
-  void leader.operate(cancel(), asked);
+  const original = { ...leader.newOperation(), fingerprint: "one" };
+  void leader.operate(cancel(), original);
   await commitAll(leader);
 
-  const told = leader.operate(cancel(), { ...asked, fingerprint: "two" });
-  told.catch(() => undefined);
+  const response = leader.operate(cancel(), { ...original, fingerprint: "two" });
+  response.catch(() => undefined);
   await commitAll(leader);
 
-  await expect(told).rejects.toMatchObject({ code: "key_reused" });
+  await expect(response).rejects.toMatchObject({ code: "key_reused" });
   await leader.close();
 });
 
 test("a duplicate of a rejected call is rejected too", async () => {
   const leader = await waiting();
-  const asked = leader.newOperation();
-  const refused = leader.leader.operations.refuse(asked, new QueueError("last_worker", "alone"));
-  refused.catch(() => undefined);
+  const original = leader.newOperation();
+  const rejected = leader.leader.operations.reject(
+    original,
+    new QueueError("last_worker", "alone"),
+  );
+  rejected.catch(() => undefined);
   await commitAll(leader);
-  await expect(refused).rejects.toMatchObject({ code: "last_worker" });
+  await expect(rejected).rejects.toMatchObject({ code: "last_worker" });
 
-  const told = leader.operate(cancel(), asked);
-  told.catch(() => undefined);
+  const response = leader.operate(cancel(), original);
+  response.catch(() => undefined);
   await commitAll(leader);
 
-  await expect(told).rejects.toMatchObject({ code: "last_worker" });
+  await expect(response).rejects.toMatchObject({ code: "last_worker" });
   expect(statusOf(leader)).toBe(TaskStatus.PENDING);
   await leader.close();
 });

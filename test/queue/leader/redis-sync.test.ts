@@ -21,11 +21,11 @@ type Fault =
   /** Redis is unreachable. */
   | "down"
   /** The call is applied, but its response is lost. */
-  | "answer-lost"
+  | "response-lost"
   /** Redis loses all data before the call. */
   | "flushed"
   /** Another writer applies an entry before the call. */
-  | "overtaken";
+  | "concurrent-write";
 
 class FaultyRedis {
   applied = 0;
@@ -46,7 +46,7 @@ class FaultyRedis {
   async apply(entries: readonly CommittedEntry[]): Promise<readonly []> {
     return this.#call((fault) => {
       const first = entries[0]?.index ?? 0;
-      if (fault === "overtaken") this.applied = Math.max(this.applied, first);
+      if (fault === "concurrent-write") this.applied = Math.max(this.applied, first);
       if (first !== this.applied + 1) throw new AppliedIndexMismatch(this.applied, first - 1);
       for (const { index } of entries) {
         if (index !== this.applied + 1) this.violations.push(`${index} after ${this.applied}`);
@@ -65,9 +65,9 @@ class FaultyRedis {
     try {
       if (fault === "down") throw new RedisUnavailable(new Error("connection refused"));
       if (fault === "flushed") this.applied = 0;
-      const answer = work(fault);
-      if (fault === "answer-lost") throw new RedisUnavailable(new Error("timeout"));
-      return answer;
+      const response = work(fault);
+      if (fault === "response-lost") throw new RedisUnavailable(new Error("timeout"));
+      return response;
     } finally {
       this.#busy = false;
     }
@@ -123,21 +123,21 @@ describe("RedisSync", () => {
     vi.useRealTimers();
   });
 
-  test("is not in step until Redis has nearly caught up with the log", async () => {
+  test("is not in sync until Redis has nearly caught up with the log", async () => {
     const redis = new FaultyRedis();
     const { sync, states } = syncWith(redis, 1_000);
-    const followsAt: number[] = [];
-    states.push = (state) => (state.kind === "in-step" ? followsAt.push(redis.applied) : 0);
+    const inSyncAt: number[] = [];
+    states.push = (state) => (state.kind === "in-sync" ? inSyncAt.push(redis.applied) : 0);
 
     sync.start();
     await settled(() => redis.applied === 1_000);
     await sync.stop();
 
-    expect(Math.min(...followsAt)).toBeGreaterThan(700);
-    expect(followsAt.at(-1)).toBe(1_000);
+    expect(Math.min(...inSyncAt)).toBeGreaterThan(700);
+    expect(inSyncAt.at(-1)).toBe(1_000);
   });
 
-  test("is not in step while Redis serves reads but rejects every write", async () => {
+  test("is not in sync while Redis serves reads but rejects every write", async () => {
     const redis = new FaultyRedis();
     redis.apply = () => Promise.reject(new RedisUnavailable(new Error("it is full")));
     const { sync, states } = syncWith(redis, 3);
@@ -150,7 +150,13 @@ describe("RedisSync", () => {
   });
 
   test("reaches the end of the log despite any faults, in order and one call at a time", async () => {
-    const fault = fc.constantFrom<Fault>("none", "down", "answer-lost", "flushed", "overtaken");
+    const fault = fc.constantFrom<Fault>(
+      "none",
+      "down",
+      "response-lost",
+      "flushed",
+      "concurrent-write",
+    );
     await fc.assert(
       fc.asyncProperty(fc.array(fault, { maxLength: 25 }), fc.nat(15), async (faults, length) => {
         const redis = new FaultyRedis();
@@ -161,7 +167,7 @@ describe("RedisSync", () => {
         await turns(3);
         log.last += 4;
         sync.wake();
-        await settled(() => redis.applied === log.last && states.at(-1)?.kind === "in-step");
+        await settled(() => redis.applied === log.last && states.at(-1)?.kind === "in-sync");
         await sync.stop();
 
         expect(redis.violations).toEqual([]);
@@ -184,7 +190,7 @@ describe("RedisSync", () => {
     await sync.stop();
 
     expect(states.some(({ kind }) => kind === "waiting")).toBe(true);
-    expect(states.at(-1)?.kind).toBe("in-step");
+    expect(states.at(-1)?.kind).toBe("in-sync");
     expect(progress).toContain(0);
     expect(redis.violations).toEqual([]);
   });
@@ -256,7 +262,7 @@ describe("RedisSync", () => {
       });
 
       sync.start();
-      await settled(() => redis.applied === 20 && states.at(-1)?.kind === "in-step");
+      await settled(() => redis.applied === 20 && states.at(-1)?.kind === "in-sync");
       await sync.stop();
 
       expect(seen).toEqual([found, found, found]);
@@ -270,7 +276,7 @@ describe("RedisSync", () => {
     const { sync, states } = syncWith(redis, 5);
 
     sync.start();
-    await settled(() => redis.applied === 5 && states.at(-1)?.kind === "in-step");
+    await settled(() => redis.applied === 5 && states.at(-1)?.kind === "in-sync");
     await sync.stop();
 
     const stuck = states.find(({ kind }) => kind === "stuck");
@@ -281,7 +287,7 @@ describe("RedisSync", () => {
 
   test("is stuck while Redis rejects calls, and then continues", async () => {
     const redis = new FaultyRedis();
-    const refusing = vi
+    const rejecting = vi
       .spyOn(redis, "appliedIndex")
       .mockRejectedValueOnce(new RedisRefused(new Error("NOPERM")));
     const { sync, states } = syncWith(redis, 2);
@@ -290,7 +296,7 @@ describe("RedisSync", () => {
     await settled(() => redis.applied === 2);
     await sync.stop();
 
-    expect(refusing).toHaveBeenCalledTimes(2);
+    expect(rejecting).toHaveBeenCalledTimes(2);
     expect(states[0]?.kind).toBe("stuck");
   });
 

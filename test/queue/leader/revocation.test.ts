@@ -11,7 +11,7 @@ import { runningTask, taskReport, workerHello } from "../../support/queue-fixtur
 const INDEX = 10;
 
 /** A leader on which n1 runs "a", "b" and "late", and n2 runs "other". Only "late" was assigned after INDEX. */
-function bench() {
+function setUp() {
   const table = new AssignmentTable();
   table.restore([
     runningTask("a", 4),
@@ -50,7 +50,7 @@ function bench() {
 
 describe("a node whose lease is revoked", () => {
   test("hands back only the tasks assigned up to the revocation index", () => {
-    const { attempts, released, workers } = bench();
+    const { attempts, released, workers } = setUp();
 
     expect(attempts.revoked("n1", INDEX, [])).toBe(2);
 
@@ -74,7 +74,7 @@ describe("a node whose lease is revoked", () => {
   });
 
   test("keeps the results that it had not reported yet", () => {
-    const { attempts, released, finished } = bench();
+    const { attempts, released, finished } = setUp();
 
     expect(attempts.revoked("n1", INDEX, [taskReport("a", 4)])).toBe(1);
 
@@ -83,7 +83,7 @@ describe("a node whose lease is revoked", () => {
   });
 
   test("hands back a task whose result has a stale fence", () => {
-    const { attempts, released, finished } = bench();
+    const { attempts, released, finished } = setUp();
 
     attempts.revoked("n1", INDEX, [taskReport("a", 3)]);
 

@@ -154,32 +154,32 @@ describe("the promotion timer", () => {
   });
 
   test("fires at the earliest due time, and only once until the promotion is applied", () => {
-    let rings = 0;
-    const clock = new PromotionClock(Date.now, () => (rings += 1));
+    let timerCalls = 0;
+    const clock = new PromotionClock(Date.now, () => (timerCalls += 1));
     clock.expect(NOW_MS + 500);
     clock.expect(NOW_MS + 100);
     clock.expect(NOW_MS + 300);
 
     vi.advanceTimersByTime(99);
-    expect(rings).toBe(0);
+    expect(timerCalls).toBe(0);
     vi.advanceTimersByTime(1);
-    expect(rings).toBe(1);
+    expect(timerCalls).toBe(1);
     expect(clock.take(Date.now())).toBe(true);
     expect(clock.take(Date.now())).toBe(false);
     clock.promoted(NOW_MS + 300);
     vi.advanceTimersByTime(200);
-    expect(rings).toBe(2);
+    expect(timerCalls).toBe(2);
   });
 
   test("supports delays beyond the maximum of one timer", () => {
-    let rings = 0;
-    const clock = new PromotionClock(Date.now, () => (rings += 1));
+    let timerCalls = 0;
+    const clock = new PromotionClock(Date.now, () => (timerCalls += 1));
     clock.expect(NOW_MS + 2 ** 31 + 1_000);
 
     vi.advanceTimersByTime(2 ** 31);
-    expect(rings).toBe(0);
+    expect(timerCalls).toBe(0);
     vi.advanceTimersByTime(1_001);
-    expect(rings).toBe(1);
+    expect(timerCalls).toBe(1);
   });
 
   test("sets no timer once it is stopped", () => {

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { StepKind, type StepWrite } from "../../../src/gen/mesh/v1/steps.js";
 import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
 import { Admission } from "../../../src/queue/leader/admission.js";
-import { Intake } from "../../../src/queue/leader/intake.js";
+import { FlowController } from "../../../src/queue/leader/flow-controller.js";
 import { StepRecorder, type StepRecorderParts } from "../../../src/queue/leader/step-recorder.js";
 import type { StepVerdict } from "../../../src/queue/redis/apply/apply-outcome.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
@@ -36,14 +36,15 @@ function recorderWith(
   const recorder: StepRecorder = new StepRecorder({
     table,
     startIndex: 1,
-    intake: new Intake({ monotonicMs: () => 0, redisLagMs: () => 0 }),
+    flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     committedLog: { appliedIndex: () => 1 },
     admission: admission(),
-    progress: { state: { kind: "in-step" }, reached: () => Promise.resolve(true) },
+    progress: { state: { kind: "in-sync" }, reached: () => Promise.resolve(true) },
     proposer: {
       recordSteps: (steps) => {
-        recorder.expect({ index: 2, tasks: [], steps });
-        if (verdict !== undefined) recorder.learn({ ...emptyOutcome(2), stepVerdicts: [verdict] });
+        recorder.trackEntry({ index: 2, tasks: [], steps });
+        if (verdict !== undefined)
+          recorder.handleOutcome({ ...emptyOutcome(2), stepVerdicts: [verdict] });
         return Promise.resolve(2);
       },
     },

@@ -5,11 +5,11 @@ import { describe, expect, test } from "vitest";
 import type { Task, TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResult } from "../../../src/gen/mesh/v1/task_service.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
-import { UniqueDecisions } from "../../../src/queue/leader/unique-decisions.js";
+import { UniqueKeyOutcomes } from "../../../src/queue/leader/unique-key-outcomes.js";
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
 import { QueueError } from "../../../src/contract/errors.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
-import { Intake } from "../../../src/queue/leader/intake.js";
+import { FlowController } from "../../../src/queue/leader/flow-controller.js";
 import { Submissions } from "../../../src/queue/leader/submissions.js";
 import { taskFromLog } from "../../../src/queue/task/task-from-log.js";
 import {
@@ -59,12 +59,12 @@ function leader() {
         });
       },
     },
-    intake: new Intake({ monotonicMs: () => 0, redisLagMs: () => 0 }),
+    flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     admission: { admitSubmission: () => undefined },
     table: new AssignmentTable(),
     committedLog: { appliedIndex: () => applied.index },
     definitions,
-    decisions: new UniqueDecisions(),
+    uniqueKeyOutcomes: new UniqueKeyOutcomes(),
     reader: {
       holders: () => Promise.resolve(new Map()),
       newestWithKey: () => Promise.resolve(new Map()),
@@ -82,9 +82,9 @@ function leader() {
     defaults: { maxAttempts: 3, backoff: BACKOFF, maxDataBytes: 1_000 },
     now: () => NOW_MS,
     types: {
-      settled: () => Promise.resolve(),
-      takes: (type) => type === "process",
-      whyNot: (type) => `no active worker handles type "${type}"`,
+      waitForWorkers: () => Promise.resolve(),
+      accepts: (type) => type === "process",
+      rejectionMessage: (type) => `no active worker handles type "${type}"`,
     },
     speculativeState: { isInMemory: (id) => inMemory.has(id) },
     progress: {
@@ -95,12 +95,12 @@ function leader() {
         return 0;
       },
     },
-    refusal: (error) => ({
+    toRejection: (error) => ({
       outcome: { $case: "refused", value: { code: (error as QueueError).code } as never },
     }),
   });
   const submit = (items: SubmitTaskRequest[], resend = false): Promise<string[]> =>
-    submissions.submit({ items, resend }).then((results) => results.map(told));
+    submissions.submit({ items, resend }).then((results) => results.map(summaryOf));
   /** Returns each receipt's index, or undefined for a rejected item. */
   const receipts = (items: SubmitTaskRequest[]): Promise<(number | undefined)[]> =>
     submissions
@@ -125,9 +125,9 @@ function leader() {
   };
 }
 
-function told({ outcome }: SubmitTaskResult): string {
+function summaryOf({ outcome }: SubmitTaskResult): string {
   if (outcome === undefined || outcome.$case === "like") return "nothing";
-  if (outcome.$case === "refused") return `refused ${outcome.value.code}`;
+  if (outcome.$case === "refused") return `rejected ${outcome.value.code}`;
   return `${outcome.value.created ? "created" : "known"} ${outcome.value.task?.id ?? ""}`;
 }
 
@@ -143,7 +143,7 @@ describe("a submission that is sent twice", () => {
     redis.down = true;
 
     expect(await submit([submission({ id: B, parent: A })], true)).toEqual([
-      "refused redis_unavailable",
+      "rejected redis_unavailable",
     ]);
     expect(proposed).toEqual([]);
   });
@@ -201,8 +201,8 @@ describe("a submission that is sent twice", () => {
     redis.ids.add(A);
     redis.keys.set("k", A);
 
-    expect(await submit([submission({ id: A })], true)).toEqual(["refused gone"]);
-    expect(await submit([submission({ id: B, idempotencyKey: "k" })])).toEqual(["refused gone"]);
+    expect(await submit([submission({ id: A })], true)).toEqual(["rejected gone"]);
+    expect(await submit([submission({ id: B, idempotencyKey: "k" })])).toEqual(["rejected gone"]);
     expect(proposed).toEqual([]);
   });
 
@@ -241,7 +241,7 @@ describe("a submission that is sent twice", () => {
   });
 });
 
-test("a resend is answered from the log, even after its task has finished", async () => {
+test("a resend gets its response from the log, even after its task has finished", async () => {
   const { submissions, submit, commit, definitions } = leader();
   const items = [submission({ id: A })];
   await Promise.all([submit(items), commit()]);
@@ -249,7 +249,7 @@ test("a resend is answered from the log, even after its task has finished", asyn
 
   const results = await submissions.submit({ items, resend: true, brief: true });
 
-  expect(results.map(told)).toEqual([`known ${A}`]);
+  expect(results.map(summaryOf)).toEqual([`known ${A}`]);
 });
 
 describe("a request with several items", () => {
@@ -287,7 +287,7 @@ describe("a request with several items", () => {
     ]);
     await commit();
 
-    expect(await call).toEqual(["refused invalid_field", `created ${B}`, "refused unknown_type"]);
+    expect(await call).toEqual(["rejected invalid_field", `created ${B}`, "rejected unknown_type"]);
   });
 
   test("rejects only the keyed items while Redis is unavailable", async () => {
@@ -296,19 +296,22 @@ describe("a request with several items", () => {
     const call = submit([submission({ id: A, idempotencyKey: "k" }), submission({ id: B })]);
     await commit();
 
-    expect(await call).toEqual(["refused redis_unavailable", `created ${B}`]);
+    expect(await call).toEqual(["rejected redis_unavailable", `created ${B}`]);
     expect(proposed).toEqual([B]);
   });
 });
 
 describe("a key whose task has finished in the log", () => {
   async function ended() {
-    const bench = leader();
-    const first = bench.submit([submission({ id: A, idempotencyKey: "k" })]);
-    await bench.commit();
+    const fixture = leader();
+    const first = fixture.submit([submission({ id: A, idempotencyKey: "k" })]);
+    await fixture.commit();
     await first;
-    bench.definitions.markEnded(A);
-    return { ...bench, again: () => bench.submit([submission({ id: B, idempotencyKey: "k" })]) };
+    fixture.definitions.markEnded(A);
+    return {
+      ...fixture,
+      again: () => fixture.submit([submission({ id: B, idempotencyKey: "k" })]),
+    };
   }
 
   test("is not treated as removed before Redis has applied its submission", async () => {
@@ -324,20 +327,20 @@ describe("a key whose task has finished in the log", () => {
   test("is gone if Redis has caught up and does not have the task", async () => {
     const { again } = await ended();
 
-    expect(await again()).toEqual(["refused gone"]);
+    expect(await again()).toEqual(["rejected gone"]);
   });
 
   test("returns redis_unavailable if Redis does not catch up", async () => {
     const { redis, again } = await ended();
     redis.onReached = () => false;
 
-    expect(await again()).toEqual(["refused redis_unavailable"]);
+    expect(await again()).toEqual(["rejected redis_unavailable"]);
   });
 });
 
 test.each([
   [false, `created ${B}`],
-  [true, "refused redis_unavailable"],
+  [true, "rejected redis_unavailable"],
 ])("a dependency that may be removed needs Redis (removal: %s)", async (hasRemoval, expected) => {
   const { submit, commit, redis, definitions } = leader();
   definitions.add([taskDefinition(A)]);

@@ -52,12 +52,12 @@ describe("a silent node with an open stream", () => {
     const worker = directory.attach(hello, 0, 0);
     directory.granted(worker.id, 0);
 
-    directory.noteSilent(LEASE_MS);
+    directory.markSilent(LEASE_MS);
     expect(freeSlots(directory)).toBe(4);
 
     const lostAtMs = 2 * LEASE_MS;
     expect(directory.isLost("n1", lostAtMs)).toBe(true);
-    directory.noteSilent(lostAtMs);
+    directory.markSilent(lostAtMs);
     expect(freeSlots(directory)).toBe(0);
 
     directory.granted("n1", lostAtMs + 1);

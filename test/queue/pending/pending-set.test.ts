@@ -8,8 +8,8 @@ const anything = (): boolean => true;
 
 function drain(pending: PendingSet): string[] {
   const ids: string[] = [];
-  const turn = pending.turn(NOW_MS);
-  for (let task = turn.take(anything); task !== undefined; task = turn.take(anything)) {
+  const round = pending.startRound(NOW_MS);
+  for (let task = round.take(anything); task !== undefined; task = round.take(anything)) {
     ids.push(task.id);
   }
   return ids;
@@ -32,7 +32,9 @@ describe("pending tasks", () => {
     pending.add(pendingTask("gpu", 1, { requires: ["gpu"] }), 1);
     pending.add(pendingTask("plain", 2), 2);
 
-    expect(pending.turn(NOW_MS).take(({ requires }) => requires.length === 0)?.id).toBe("plain");
+    expect(pending.startRound(NOW_MS).take(({ requires }) => requires.length === 0)?.id).toBe(
+      "plain",
+    );
   });
 
   test("labels and types that are equal only when joined stay distinct", () => {
@@ -42,7 +44,7 @@ describe("pending tasks", () => {
     pending.add(pendingTask("odd type", 3, { type: "process\nx\ny" }), 3);
     const asked: string[] = [];
 
-    pending.turn(NOW_MS).take(({ type, requires }) => {
+    pending.startRound(NOW_MS).take(({ type, requires }) => {
       asked.push(JSON.stringify([type, ...requires]));
       return false;
     });

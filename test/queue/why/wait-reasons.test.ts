@@ -17,7 +17,7 @@ function leader() {
   const seen = {
     inMemory: true,
     claimedAt: undefined as number | undefined,
-    state: { kind: "in-step" } as SyncState,
+    state: { kind: "in-sync" } as SyncState,
     isRead: true,
   };
   const waitReasons = new WaitReasons({
@@ -157,7 +157,7 @@ describe("a pending task", () => {
       count: 4,
       limit: 9,
     });
-    seen.state = { kind: "in-step" };
+    seen.state = { kind: "in-sync" };
     expect(codes({}, behind)).toEqual(["redis_behind"]);
     expect(codes()).toEqual(["next"]);
     seen.isRead = false;

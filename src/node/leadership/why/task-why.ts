@@ -9,7 +9,7 @@ import type {
 } from "../../../gen/mesh/v1/task_why.js";
 import { isSampled, parseTraceparent } from "../../../platform/tracing/trace-context.js";
 import type { QueueLeader } from "../../../queue/leader/leader.js";
-import { ownerReasons } from "../../../queue/leader/worker-trouble.js";
+import { ownerReasons } from "../../../queue/leader/worker-diagnostics.js";
 import type { AppliedIndexWatch } from "../../../queue/redis/apply/applied-watch.js";
 import { isUnserved } from "../../../queue/redis/errors.js";
 import type { EventReader } from "../../../queue/redis/event-reader.js";

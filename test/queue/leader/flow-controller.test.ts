@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
 import type { QueueError } from "../../../src/contract/errors.js";
-import { Intake, type Release } from "../../../src/queue/leader/intake.js";
+import { FlowController, type Release } from "../../../src/queue/leader/flow-controller.js";
 
 const KIB = 1_024;
 const SLICE = 128 * KIB;
@@ -10,7 +10,7 @@ type DelayOf = (slices: number) => number;
 
 function setUp() {
   const clock = { nowMs: 0, redisLagMs: 0 };
-  const intake = new Intake({
+  const flowControl = new FlowController({
     monotonicMs: () => clock.nowMs,
     redisLagMs: () => clock.redisLagMs,
   });
@@ -18,7 +18,7 @@ function setUp() {
   const running: Release[] = [];
   const errors: string[] = [];
   const enqueue = (sender: string, sizes: number[], timeoutMs?: number) =>
-    intake.enqueue({ sender, timeoutMs }, sizes).forEach(
+    flowControl.enqueue({ sender, timeoutMs }, sizes).forEach(
       (start, at) =>
         void start.then(
           (release) => {
@@ -48,7 +48,7 @@ function setUp() {
     }
     return slices;
   };
-  return { intake, clock, started, errors, enqueue, roundTrip, saturate };
+  return { flowControl, clock, started, errors, enqueue, roundTrip, saturate };
 }
 
 describe("the window", () => {
@@ -63,13 +63,13 @@ describe("the window", () => {
   });
 
   test("shrinks when the leader slows down", async () => {
-    const { intake, saturate } = setUp();
+    const { flowControl, saturate } = setUp();
     await saturate(15, (slices) => 3 * slices);
-    const before = intake.windowBytes;
+    const before = flowControl.windowBytes;
 
     await saturate(6, (slices) => 60 * slices);
 
-    expect(intake.windowBytes).toBeLessThan(before / 3);
+    expect(flowControl.windowBytes).toBeLessThan(before / 3);
   });
 
   test("grows over a slow link, whose delay it does not cause", async () => {
@@ -78,14 +78,14 @@ describe("the window", () => {
   });
 
   test("stays small while Redis falls behind", async () => {
-    const { clock, intake, saturate } = setUp();
+    const { clock, flowControl, saturate } = setUp();
     clock.redisLagMs = 2_000;
     await saturate(10, () => 1);
-    expect(intake.windowBytes).toBe(SLICE);
+    expect(flowControl.windowBytes).toBe(SLICE);
   });
 
   test("does not advance until Redis has caught up", async () => {
-    const { clock, intake, started, enqueue, roundTrip } = setUp();
+    const { clock, flowControl, started, enqueue, roundTrip } = setUp();
     clock.redisLagMs = 2_000;
     enqueue("a", [SLICE, SLICE]);
     await roundTrip(() => 1);
@@ -93,29 +93,29 @@ describe("the window", () => {
     expect(started).toEqual(["a0"]);
 
     clock.redisLagMs = 0;
-    intake.releaseHeld();
+    flowControl.releaseHeld();
     await roundTrip(() => 1);
     expect(started).toEqual(["a0", "a1"]);
   });
 
   test("advances once a second while Redis is stalled", async () => {
-    const { clock, intake, started, enqueue, roundTrip } = setUp();
+    const { clock, flowControl, started, enqueue, roundTrip } = setUp();
     clock.redisLagMs = 2_000;
     enqueue("a", [SLICE, SLICE, SLICE]);
     await roundTrip(() => 1);
     clock.nowMs += 1_000;
-    intake.sweep();
+    flowControl.sweep();
     await roundTrip(() => 1);
     expect(started).toEqual(["a0", "a1"]);
   });
 
   test("does not grow while it is mostly empty", async () => {
-    const { intake, enqueue, roundTrip } = setUp();
+    const { flowControl, enqueue, roundTrip } = setUp();
     for (let round = 0; round < 50; round += 1) {
       enqueue("a", [KIB]);
       await roundTrip(() => 1);
     }
-    expect(intake.windowBytes).toBe(SLICE);
+    expect(flowControl.windowBytes).toBe(SLICE);
   });
 });
 
@@ -128,18 +128,18 @@ test("senders take turns, and each keeps its order", async () => {
 });
 
 test("senders that compete share the credit", () => {
-  const { intake, enqueue } = setUp();
-  const alone = intake.creditBytes("a");
+  const { flowControl, enqueue } = setUp();
+  const alone = flowControl.creditBytes("a");
   for (const sender of ["a", "b", "c", "d"]) enqueue(sender, [SLICE, SLICE]);
-  expect([alone, intake.creditBytes("a")]).toEqual([2 * SLICE, SLICE / 2]);
+  expect([alone, flowControl.creditBytes("a")]).toEqual([2 * SLICE, SLICE / 2]);
 });
 
 test("a call that times out is rejected entirely, unless it has started", async () => {
-  const { intake, clock, started, errors, enqueue, roundTrip } = setUp();
+  const { flowControl, clock, started, errors, enqueue, roundTrip } = setUp();
   enqueue("started", [SLICE, SLICE], 100);
   enqueue("waiting", [SLICE, SLICE], 100);
   clock.nowMs = 101;
-  intake.sweep();
+  flowControl.sweep();
   while (started.length < 2) await roundTrip(() => 1);
 
   expect(started).toEqual(["started0", "started1"]);
@@ -155,9 +155,9 @@ test("calls are rejected once 64 MiB is waiting", () => {
 });
 
 test("waiting calls fail when the term ends", async () => {
-  const { intake, errors, enqueue } = setUp();
+  const { flowControl, errors, enqueue } = setUp();
   enqueue("a", [SLICE]);
   enqueue("b", [KIB]);
-  intake.close();
+  flowControl.close();
   await expect.poll(() => errors).toEqual(["b0 not_leader"]);
 });

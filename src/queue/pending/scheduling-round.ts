@@ -1,14 +1,15 @@
-// The order of starts: the highest priority first; within a priority, queues by weight; within a queue,
-// keys in turn; within a key, the oldest task. Anything that cannot start now is skipped.
+// One round of scheduling, which picks the tasks for one log entry. The order is: the highest priority first;
+// within a priority, queues by weight; within a queue, keys in round robin; within a key, the oldest task.
+// Anything that cannot start now is skipped.
 import { FairShare, type QueueGate } from "../controls/queue-gates.js";
 import { keyOf } from "../task/backlog-query.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { isOverdue, type PendingTask } from "../task/pending-task.js";
 import type { Flow } from "./flow.js";
-import { HeadHeap } from "./head-heap.js";
+import { MinHeap } from "./min-heap.js";
 import type { Line } from "./line.js";
 
-/** Maximum overdue tasks that one turn removes. They go into one entry, and the turn ends at this limit. */
+/** Maximum overdue tasks that one round removes. They go into one entry, and the round ends at this limit. */
 const MAX_OVERDUE = 1_000;
 /** Of this many starts that an aged task of a lower priority could take, its priority gets one. */
 const AGED_START_INTERVAL = 10;
@@ -16,8 +17,8 @@ const AGED_START_INTERVAL = 10;
 /** Whether a node with a free slot can run the tasks of a line. */
 export type Runnable = (line: Pick<Line, "queue" | "type" | "requires">) => boolean;
 
-/** The lines of one priority. */
-interface Tier {
+/** The lines of one priority. A task is "aged" once it has waited for `agingMs`. */
+interface PriorityLevel {
   readonly priority: number;
   readonly byQueue: Map<string, Set<Line>>;
   readonly share: FairShare;
@@ -25,25 +26,28 @@ interface Tier {
   bypassed: number;
 }
 
-/** The state that outlives a turn. */
-export class Tiers {
-  readonly #tiers: readonly Tier[] = Array.from({ length: MAX_PRIORITY + 1 }, (_, priority) => ({
-    priority,
-    byQueue: new Map(),
-    share: new FairShare(),
-    bypassed: 0,
-  }));
+/** The state that outlives a round. */
+export class PriorityLevels {
+  readonly #levels: readonly PriorityLevel[] = Array.from(
+    { length: MAX_PRIORITY + 1 },
+    (_, priority) => ({
+      priority,
+      byQueue: new Map(),
+      share: new FairShare(),
+      bypassed: 0,
+    }),
+  );
   #bypassingStarts = 0;
 
   constructor(readonly agingMs: number) {}
 
   add(line: Line): void {
-    const byQueue = this.#tiers[line.priority]?.byQueue;
+    const byQueue = this.#levels[line.priority]?.byQueue;
     byQueue?.set(line.queue, (byQueue.get(line.queue) ?? new Set<Line>()).add(line));
   }
 
   delete(line: Line): void {
-    const byQueue = this.#tiers[line.priority]?.byQueue;
+    const byQueue = this.#levels[line.priority]?.byQueue;
     const lines = byQueue?.get(line.queue);
     lines?.delete(line);
     if (lines?.size === 0) byQueue?.delete(line.queue);
@@ -51,32 +55,32 @@ export class Tiers {
 
   linesOf(queue: string): Line[] {
     const all: Line[] = [];
-    for (const { byQueue } of this.#tiers)
+    for (const { byQueue } of this.#levels)
       for (const line of byQueue.get(queue) ?? []) all.push(line);
     return all;
   }
 
-  /** The tiers that have lines, by ascending priority. */
-  occupied(): Tier[] {
-    return this.#tiers.filter(({ byQueue }) => byQueue.size > 0);
+  /** The levels that have lines, by ascending priority. */
+  occupied(): PriorityLevel[] {
+    return this.#levels.filter(({ byQueue }) => byQueue.size > 0);
   }
 
-  /** Which of the `aged` tiers gets the next start, if any. */
-  agedWinner(aged: readonly Tier[]): Tier | undefined {
+  /** Which of the `aged` levels gets the next start, if any. */
+  agedWinner(aged: readonly PriorityLevel[]): PriorityLevel | undefined {
     if (aged.length === 0 || this.#bypassingStarts < AGED_START_INTERVAL - 1) return undefined;
     return aged.reduce((a, b) => (a.bypassed > b.bypassed ? a : b));
   }
 
-  /** `started` got a start that the `aged` tiers could have taken. */
-  countStart(started: Tier, aged: readonly Tier[]): void {
+  /** `started` got a start that the `aged` levels could have taken. */
+  countStart(started: PriorityLevel, aged: readonly PriorityLevel[]): void {
     if (aged.length === 0) return;
-    for (const tier of aged) tier.bypassed = tier === started ? 0 : tier.bypassed + 1;
+    for (const level of aged) level.bypassed = level === started ? 0 : level.bypassed + 1;
     this.#bypassingStarts = aged.includes(started) ? 0 : this.#bypassingStarts + 1;
   }
 }
 
-export interface PendingTurnParts {
-  readonly tiers: Tiers;
+export interface SchedulingRoundParts {
+  readonly levels: PriorityLevels;
   readonly gate: QueueGate;
   readonly nowMs: number;
   /** The task is no longer pending. */
@@ -84,37 +88,38 @@ export interface PendingTurnParts {
 }
 
 /** The lines of one queue at one priority. */
-interface Contender {
+interface QueueCandidate {
   readonly queue: string;
-  /** A line is removed once it has nothing more to start in this turn. */
+  /** A line is removed once it has nothing more to start in this round. */
   readonly lines: Set<Line>;
+  /** The queue's virtual time, as in stride scheduling. The lowest goes first. */
   pass: number;
   /** The sequence of its next task, which breaks ties between equal shares. */
   first: number;
 }
 
 interface Choice {
-  readonly tier: Tier;
-  readonly contender: Contender;
+  readonly level: PriorityLevel;
+  readonly candidate: QueueCandidate;
   readonly line: Line;
   readonly task: PendingTask;
 }
 
-export class PendingTurn {
-  readonly #parts: PendingTurnParts;
-  /** Tiers that may still start a task, the highest last. */
-  readonly #tiers: Tier[];
-  /** Tiers that may still have a runnable aged task. */
-  #aged: readonly Tier[];
+export class SchedulingRound {
+  readonly #parts: SchedulingRoundParts;
+  /** Levels that may still start a task, the highest last. */
+  readonly #levels: PriorityLevel[];
+  /** Levels that may still have a runnable aged task. */
+  #aged: readonly PriorityLevel[];
   /** By priority. */
-  readonly #contenders: (HeadHeap<Contender> | undefined)[] = [];
+  readonly #candidates: (MinHeap<QueueCandidate> | undefined)[] = [];
   #opensAtMs = Infinity;
   readonly #overdue: string[] = [];
 
-  constructor(parts: PendingTurnParts) {
+  constructor(parts: SchedulingRoundParts) {
     this.#parts = parts;
-    this.#tiers = parts.tiers.occupied();
-    this.#aged = parts.tiers.agingMs > 0 ? this.#tiers.slice(0, -1) : [];
+    this.#levels = parts.levels.occupied();
+    this.#aged = parts.levels.agingMs > 0 ? this.#levels.slice(0, -1) : [];
   }
 
   /** When a queue or key that was skipped for its rate may start a task; Infinity if none was. */
@@ -122,36 +127,36 @@ export class PendingTurn {
     return this.#opensAtMs;
   }
 
-  /** Tasks that were next in line but past their deadline. The turn has removed them. */
+  /** Tasks that were next in line but past their deadline. The round has removed them. */
   get overdue(): readonly string[] {
     return this.#overdue;
   }
 
   /**
-   * Takes the task that should run next. A turn only consumes slots, so a line that is not `runnable` must stay
-   * that way for the rest of the turn.
+   * Takes the task that should run next. A round only consumes slots, so a line that is not `runnable` must stay
+   * that way for the rest of the round.
    *
    * @param accept may reject the next task, which stays pending. Its line must then stop being `runnable`.
    */
   take(runnable: Runnable, accept?: (task: PendingTask) => boolean): PendingTask | undefined {
-    for (let tier = this.#tiers.at(-1); tier !== undefined; tier = this.#tiers.at(-1)) {
-      const choice = this.#choose(tier, runnable);
+    for (let level = this.#levels.at(-1); level !== undefined; level = this.#levels.at(-1)) {
+      const choice = this.#choose(level, runnable);
       if (choice === undefined) {
-        this.#tiers.pop();
+        this.#levels.pop();
         continue;
       }
-      const next = this.#chooseAged(tier, runnable) ?? choice;
+      const next = this.#chooseAged(level, runnable) ?? choice;
       if (accept?.(next.task) !== false) return this.#start(next);
     }
     return undefined;
   }
 
-  #choose(tier: Tier, runnable: Runnable): Choice | undefined {
-    const contenders = (this.#contenders[tier.priority] ??= gather(tier));
-    for (let next = contenders.first(); next !== undefined; next = contenders.first()) {
+  #choose(level: PriorityLevel, runnable: Runnable): Choice | undefined {
+    const candidates = (this.#candidates[level.priority] ??= candidatesOf(level));
+    for (let next = candidates.first(); next !== undefined; next = candidates.first()) {
       if (this.#overdue.length >= MAX_OVERDUE) return undefined;
-      const choice = this.#isOpen(next.queue) ? this.#chooseIn(tier, next, runnable) : undefined;
-      if (choice === undefined) contenders.removeFirst();
+      const choice = this.#isOpen(next.queue) ? this.#chooseIn(level, next, runnable) : undefined;
+      if (choice === undefined) candidates.removeFirst();
       else if (isOverdue(choice.task, this.#parts.nowMs)) {
         this.#parts.take(choice.line, choice.task);
         this.#overdue.push(choice.task.id);
@@ -161,35 +166,39 @@ export class PendingTurn {
   }
 
   /** The oldest runnable task of the key that has waited longest for its turn. */
-  #chooseIn(tier: Tier, contender: Contender, runnable: Runnable): Choice | undefined {
+  #chooseIn(
+    level: PriorityLevel,
+    candidate: QueueCandidate,
+    runnable: Runnable,
+  ): Choice | undefined {
     let next: Flow | undefined;
-    for (const line of contender.lines) {
+    for (const line of candidate.lines) {
       const flow = this.#nextFlow(line, runnable);
-      if (flow === undefined) contender.lines.delete(line);
+      if (flow === undefined) candidate.lines.delete(line);
       else if (next === undefined || flow.ticket < next.ticket) next = flow;
     }
     if (next === undefined) return undefined;
     let choice: Choice | undefined;
-    for (const line of contender.lines) {
+    for (const line of candidate.lines) {
       const task = line.firstOf(next.key);
       if (task === undefined || task.sequence > (choice?.task.sequence ?? Infinity)) continue;
-      choice = { tier, contender, line, task };
+      choice = { level, candidate, line, task };
     }
     return choice;
   }
 
   /** Aging picks only the priority. The usual order applies within it, so shares are not disturbed. */
-  #chooseAged(top: Tier, runnable: Runnable): Choice | undefined {
+  #chooseAged(top: PriorityLevel, runnable: Runnable): Choice | undefined {
     if (this.#aged.length === 0) return undefined;
     this.#aged = this.#aged.filter(
-      (tier) => tier.priority < top.priority && this.#hasAged(tier, runnable),
+      (level) => level.priority < top.priority && this.#hasAged(level, runnable),
     );
-    const tier = this.#parts.tiers.agedWinner(this.#aged);
-    return tier && this.#choose(tier, runnable);
+    const level = this.#parts.levels.agedWinner(this.#aged);
+    return level && this.#choose(level, runnable);
   }
 
-  #hasAged({ byQueue }: Tier, runnable: Runnable): boolean {
-    const agedAtMs = this.#parts.nowMs - this.#parts.tiers.agingMs;
+  #hasAged({ byQueue }: PriorityLevel, runnable: Runnable): boolean {
+    const agedAtMs = this.#parts.nowMs - this.#parts.levels.agingMs;
     for (const [queue, lines] of byQueue) {
       if (!this.#isOpen(queue)) continue;
       for (const line of lines) {
@@ -207,18 +216,18 @@ export class PendingTurn {
     return flow;
   }
 
-  #start({ tier, contender, line, task }: Choice): PendingTask {
-    const { tiers, gate, nowMs, take } = this.#parts;
-    const { queue, lines } = contender;
+  #start({ level, candidate, line, task }: Choice): PendingTask {
+    const { levels, gate, nowMs, take } = this.#parts;
+    const { queue, lines } = candidate;
     take(line, task);
-    tiers.countStart(tier, this.#aged);
+    levels.countStart(level, this.#aged);
     // A key gets one turn, however many types it uses.
     for (const each of lines) each.endTurn(keyOf(task), each === line);
     gate.started(queue, nowMs, task.concurrencyKey);
-    tier.share.served(queue, gate.weightOf(queue));
-    contender.pass = tier.share.passOf(queue);
-    contender.first = firstSequence(lines);
-    this.#contenders[tier.priority]?.firstFellBack();
+    level.share.served(queue, gate.weightOf(queue));
+    candidate.pass = level.share.passOf(queue);
+    candidate.first = firstSequence(lines);
+    this.#candidates[level.priority]?.fixFirst();
     return task;
   }
 
@@ -230,17 +239,17 @@ export class PendingTurn {
   }
 }
 
-function gather({ byQueue, share }: Tier): HeadHeap<Contender> {
-  const contenders = Array.from(byQueue, ([queue, lines]) => ({
+function candidatesOf({ byQueue, share }: PriorityLevel): MinHeap<QueueCandidate> {
+  const candidates = Array.from(byQueue, ([queue, lines]) => ({
     queue,
     lines: new Set(lines),
     pass: share.passOf(queue),
     first: firstSequence(lines),
   }));
-  return new HeadHeap(contenders, isBefore);
+  return new MinHeap(candidates, isBefore);
 }
 
-function isBefore(a: Contender, b: Contender): boolean {
+function isBefore(a: QueueCandidate, b: QueueCandidate): boolean {
   return a.pass === b.pass ? a.first < b.first : a.pass < b.pass;
 }
 

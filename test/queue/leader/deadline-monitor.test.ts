@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { Deadlines } from "../../../src/queue/leader/deadlines.js";
+import { DeadlineMonitor } from "../../../src/queue/leader/deadline-monitor.js";
 
 const HOUR_MS = 3_600_000;
 
@@ -10,7 +10,7 @@ afterEach(() => vi.useRealTimers());
 
 test("a clock jump past a deadline is detected within a minute", async () => {
   const overdue: string[] = [];
-  const deadlines = new Deadlines({
+  const deadlines = new DeadlineMonitor({
     now: () => Date.now(),
     stored: (nowMs) => {
       const isOver = nowMs >= HOUR_MS && overdue.length === 0;

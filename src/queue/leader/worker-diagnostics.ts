@@ -1,4 +1,4 @@
-// Workers that own tasks but may not be making progress: silent ones, and stuck ones.
+// Explains why a running task may not be making progress: its worker is unresponsive or stuck.
 import type { Reason } from "../../gen/mesh/v1/task_why.js";
 import { isHeld } from "../balancing/policy.js";
 import { isRestarting } from "../why/node-reasons.js";
@@ -15,11 +15,11 @@ export interface WorkerSources {
 
 /** What is wrong with the worker of a running task, if anything. */
 export function ownerReasons(id: string, type: string, sources: WorkerSources): Reason[] {
-  const leftMs = sources.attempts.releaseInMs(id, sources.nowMs);
-  if (leftMs !== undefined) {
+  const remainingMs = sources.attempts.releaseInMs(id, sources.nowMs);
+  if (remainingMs !== undefined) {
     const message =
       `${id} is not responding but may still be running the task; unless it recovers, ` +
-      `the task is released within ${Math.max(1, Math.ceil(leftMs / 1_000))} s`;
+      `the task is released within ${Math.max(1, Math.ceil(remainingMs / 1_000))} s`;
     return [reason("worker_silent", message)];
   }
   const hello = sources.workers.get(id)?.hello;

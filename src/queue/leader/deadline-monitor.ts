@@ -4,6 +4,8 @@
 import type { StoredDeadlines } from "../redis/reader.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { waitUntilMs } from "../log-time/clocks.js";
+import { deadlineAtMs } from "../state/definition-rules.js";
+import type { ProposedTasks } from "./entry-proposer.js";
 
 /** Takes about a millisecond of Redis time per entry. */
 const MAX_OVERDUE_PER_ENTRY = 500;
@@ -12,35 +14,40 @@ const RETRY_AFTER_MS = 1_000;
 /** Minimum time between checks, because the previous proposal may not be in the table yet. */
 const MIN_WAIT_MS = 5;
 
-export interface DeadlinesParts {
+export interface DeadlineReader {
+  /** Rejects while Redis is unavailable. */
+  deadlines(nowMs: number, limit: number): Promise<StoredDeadlines>;
+}
+
+export interface DeadlineMonitorParts {
   /** Milliseconds since the epoch. */
   readonly now: () => number;
-  /** Rejects while Redis is unavailable. */
-  readonly stored: (nowMs: number, limit: number) => Promise<StoredDeadlines>;
+  /** Rejects while Redis is unavailable or behind `redisIndex`. */
+  readonly stored: (nowMs: number, limit: number, redisIndex: number) => Promise<StoredDeadlines>;
   readonly running: () => Iterable<RunningTask>;
   /** Resolves with the index of the committed command. */
   readonly propose: (taskIds: string[]) => Promise<number>;
 }
 
-export class Deadlines {
-  readonly #parts: DeadlinesParts;
+export class DeadlineMonitor {
+  readonly #parts: DeadlineMonitorParts;
   #nextMs = Infinity;
   #timer: NodeJS.Timeout | undefined;
   /**
    * Index of an overdue command that Redis has not applied. Until it has, Redis would return the same tasks.
    */
-  #awaited = 0;
-  #reached = 0;
+  #proposedIndex = 0;
+  #redisIndex = 0;
   /** Whether deadlines must be reloaded from Redis as soon as it is available. */
-  #isBlind = true;
+  #needsReload = true;
   /** Newest entry that submits a task with a deadline. */
-  #submittedAt = 0;
+  #lastSubmitIndex = 0;
   /** Check again once Redis reaches this index. The last check ran before Redis had all submissions. */
-  #lookAgainAt = Infinity;
-  #busy = false;
+  #recheckAtIndex = Infinity;
+  #isChecking = false;
   #stopped = false;
 
-  constructor(parts: DeadlinesParts) {
+  constructor(parts: DeadlineMonitorParts) {
     this.#parts = parts;
   }
 
@@ -49,9 +56,13 @@ export class Deadlines {
     clearTimeout(this.#timer);
   }
 
-  /** Records that the entry at `index` submits a task with the deadline `atMs`. */
-  expect(atMs: number, index: number): void {
-    this.#submittedAt = Math.max(this.#submittedAt, index);
+  /** Records the deadlines of the tasks that an entry submits. */
+  trackEntry({ tasks, index }: ProposedTasks): void {
+    for (const task of tasks) if (task.deadlineMs > 0) this.#track(deadlineAtMs(task), index);
+  }
+
+  #track(atMs: number, index: number): void {
+    this.#lastSubmitIndex = Math.max(this.#lastSubmitIndex, index);
     if (atMs >= this.#nextMs) return;
     this.#nextMs = atMs;
     this.#arm();
@@ -59,40 +70,41 @@ export class Deadlines {
 
   /** Requests a reload of the deadlines from Redis, for example at the start of a term. */
   refresh(): void {
-    this.#isBlind = true;
+    this.#needsReload = true;
   }
 
   /** Records that Redis has applied the log up to `index`. */
   redisReached(index: number): void {
-    this.#reached = index;
-    if (this.#awaited > 0 && index >= this.#awaited) {
-      this.#awaited = 0;
-      this.#isBlind = true;
+    this.#redisIndex = index;
+    if (this.#proposedIndex > 0 && index >= this.#proposedIndex) {
+      this.#proposedIndex = 0;
+      this.#needsReload = true;
     }
-    if (index >= this.#lookAgainAt) this.#isBlind = true;
-    if (this.#isBlind && this.#awaited === 0) void this.#look();
+    if (index >= this.#recheckAtIndex) this.#needsReload = true;
+    if (this.#needsReload && this.#proposedIndex === 0) void this.#check();
   }
 
-  async #look(): Promise<void> {
-    if (this.#busy || this.#stopped) return;
-    this.#busy = true;
-    this.#isBlind = false;
+  async #check(): Promise<void> {
+    if (this.#isChecking || this.#stopped) return;
+    this.#isChecking = true;
+    this.#needsReload = false;
     this.#nextMs = Infinity;
-    this.#lookAgainAt = this.#submittedAt > this.#reached ? this.#submittedAt : Infinity;
+    this.#recheckAtIndex =
+      this.#lastSubmitIndex > this.#redisIndex ? this.#lastSubmitIndex : Infinity;
     const nowMs = this.#parts.now();
     try {
-      const stored = await this.#stored(nowMs);
+      const stored = await this.#readStored(nowMs);
       const overdue = new Set(stored.overdue);
       for (const { assignment } of this.#parts.running()) {
-        const { taskId, deadlineAtMs } = assignment;
-        if (deadlineAtMs === 0) continue;
-        if (deadlineAtMs > nowMs) this.#nextMs = Math.min(this.#nextMs, deadlineAtMs);
+        const { taskId, deadlineAtMs: atMs } = assignment;
+        if (atMs === 0) continue;
+        if (atMs > nowMs) this.#nextMs = Math.min(this.#nextMs, atMs);
         else if (overdue.size < MAX_OVERDUE_PER_ENTRY) overdue.add(taskId);
       }
       this.#nextMs = Math.min(this.#nextMs, stored.nextMs ?? Infinity);
       if (overdue.size > 0 && !this.#hasStopped()) {
         const index = await this.#parts.propose([...overdue]);
-        if (index > this.#reached) this.#awaited = index;
+        if (index > this.#redisIndex) this.#proposedIndex = index;
         else this.#nextMs = nowMs;
         // The entry was full, so check again immediately.
         if (overdue.size >= MAX_OVERDUE_PER_ENTRY) this.#nextMs = nowMs;
@@ -100,7 +112,7 @@ export class Deadlines {
     } catch {
       // The leader is closing. The next leader will check again.
     } finally {
-      this.#busy = false;
+      this.#isChecking = false;
       this.#arm();
     }
   }
@@ -108,15 +120,15 @@ export class Deadlines {
   /**
    * Reads deadlines from Redis. Returns none if Redis is unavailable, so that only running tasks are checked.
    */
-  async #stored(nowMs: number): Promise<StoredDeadlines> {
-    const nothing = { overdue: [], nextMs: undefined };
-    if (this.#awaited > 0) return nothing;
+  async #readStored(nowMs: number): Promise<StoredDeadlines> {
+    const none = { overdue: [], nextMs: undefined };
+    if (this.#proposedIndex > 0) return none;
     try {
-      return await this.#parts.stored(nowMs, MAX_OVERDUE_PER_ENTRY);
+      return await this.#parts.stored(nowMs, MAX_OVERDUE_PER_ENTRY, this.#redisIndex);
     } catch {
-      this.#isBlind = true;
+      this.#needsReload = true;
       this.#nextMs = nowMs + RETRY_AFTER_MS;
-      return nothing;
+      return none;
     }
   }
 
@@ -129,6 +141,6 @@ export class Deadlines {
     clearTimeout(this.#timer);
     if (this.#stopped || this.#nextMs === Infinity) return;
     const waitMs = waitUntilMs(this.#nextMs, this.#parts.now(), MIN_WAIT_MS);
-    this.#timer = setTimeout(() => void this.#look(), waitMs);
+    this.#timer = setTimeout(() => void this.#check(), waitMs);
   }
 }

@@ -4,10 +4,10 @@ import { QueueError } from "../../contract/errors.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 
 /** How long to wait for Redis to apply a committed entry. */
-const DECIDE_MS = 2_000;
+const APPLY_TIMEOUT_MS = 2_000;
 const RETRY_AFTER_MS = 1_000;
 
-interface Open {
+interface Tracked {
   /** The existing task that the submission resolved to. */
   existingId: string | undefined;
   index: number;
@@ -15,7 +15,7 @@ interface Open {
 }
 
 /** Tracks one submission, starting before it is proposed. */
-export interface Decision {
+export interface PendingOutcome {
   /**
    * Resolves once Redis has applied the submission, with the existing task's ID if Redis reported a duplicate.
    * That report can be lost.
@@ -23,15 +23,15 @@ export interface Decision {
    * @param index the index at which the submission committed
    * @throws QueueError "outcome_unknown" if Redis does not apply it in time
    */
-  at(index: number): Promise<string | undefined>;
+  wait(index: number): Promise<string | undefined>;
   /** Stops tracking the submission, for example because it was not committed. */
   drop(): void;
 }
 
-export class UniqueDecisions {
+export class UniqueKeyOutcomes {
   /** Bounded by the submissions in flight. */
-  readonly #open = new Map<string, Open>();
-  #reached = 0;
+  readonly #tracked = new Map<string, Tracked>();
+  #redisIndex = 0;
   #closed = false;
   readonly #slackMs: () => number;
 
@@ -39,58 +39,58 @@ export class UniqueDecisions {
     this.#slackMs = slackMs;
   }
 
-  isOpen(id: string): boolean {
-    return this.#open.has(id);
+  isTracking(id: string): boolean {
+    return this.#tracked.has(id);
   }
 
   /** Call before proposing, so that no outcome is missed. */
-  expect(id: string): Decision {
-    const open: Open = { existingId: undefined, index: Infinity, settle: undefined };
-    this.#open.set(id, open);
+  track(id: string): PendingOutcome {
+    const tracked: Tracked = { existingId: undefined, index: Infinity, settle: undefined };
+    this.#tracked.set(id, tracked);
     const drop = (): void => {
-      if (this.#open.get(id) === open) this.#open.delete(id);
+      if (this.#tracked.get(id) === tracked) this.#tracked.delete(id);
     };
-    return { drop, at: (index) => this.#decided(open, index).finally(drop) };
+    return { drop, wait: (index) => this.#wait(tracked, index).finally(drop) };
   }
 
   /** Records the duplicates that Redis reported. */
-  told({ duplicates }: ApplyOutcome): void {
+  handleOutcome({ duplicates }: ApplyOutcome): void {
     for (const { id, existingId } of duplicates) {
-      const open = this.#open.get(id);
-      if (open !== undefined) open.existingId = existingId;
+      const tracked = this.#tracked.get(id);
+      if (tracked !== undefined) tracked.existingId = existingId;
     }
   }
 
   /** Call once Redis has applied the log up to `index` and all its outcomes are recorded. */
   redisReached(index: number): void {
-    this.#reached = index;
-    for (const open of this.#open.values()) if (open.index <= index) open.settle?.();
+    this.#redisIndex = index;
+    for (const tracked of this.#tracked.values()) if (tracked.index <= index) tracked.settle?.();
   }
 
-  /** Ends all waits at the end of the term. Undecided submissions fail with "outcome_unknown". */
+  /** Ends all waits at the end of the term. Submissions without an outcome fail with "outcome_unknown". */
   close(): void {
     this.#closed = true;
-    for (const open of this.#open.values()) open.settle?.();
+    for (const tracked of this.#tracked.values()) tracked.settle?.();
   }
 
-  async #decided(open: Open, index: number): Promise<string | undefined> {
-    open.index = index;
-    if (this.#reached < index && !this.#closed) {
+  async #wait(tracked: Tracked, index: number): Promise<string | undefined> {
+    tracked.index = index;
+    if (this.#redisIndex < index && !this.#closed) {
       await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, DECIDE_MS + this.#slackMs());
-        open.settle = () => {
+        const timer = setTimeout(resolve, APPLY_TIMEOUT_MS + this.#slackMs());
+        tracked.settle = () => {
           clearTimeout(timer);
           resolve();
         };
       });
     }
-    if (open.existingId !== undefined || this.#reached >= index) return open.existingId;
-    throw undecided();
+    if (tracked.existingId !== undefined || this.#redisIndex >= index) return tracked.existingId;
+    throw outcomeUnknown();
   }
 }
 
 /** The error for a committed submission whose outcome cannot be read. */
-export function undecided(): QueueError {
+export function outcomeUnknown(): QueueError {
   return new QueueError(
     "outcome_unknown",
     "could not check the key in Redis: submit the task again",

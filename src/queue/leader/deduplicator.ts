@@ -32,7 +32,7 @@ export interface ReadableRedis {
   caughtUp(): Promise<void>;
 }
 
-export interface KnownTasksParts {
+export interface DeduplicatorParts {
   readonly definitions: DefinitionCache;
   readonly reader: SubmissionReader;
   readonly speculativeState: Pick<SpeculativeState, "isInMemory">;
@@ -42,24 +42,24 @@ export interface KnownTasksParts {
 }
 
 /** The result of committing submissions. */
-export interface Proposed {
+export interface CommitResult {
   readonly index: number;
   /** For each submission with a unique key, the resulting task ID, or an error if that is unknown. */
-  readonly decided: ReadonlyMap<string, string | QueueError>;
+  readonly resolvedIds: ReadonlyMap<string, string | QueueError>;
 }
 
 /** An existing task that a submission duplicates. */
-export interface Known {
+export interface ExistingTask {
   readonly id: string;
   readonly definition: TaskDefinition | undefined;
   /** Whether the task was found in Redis. */
   readonly isStored?: boolean;
   /** Resolves once the task is committed, with undefined if it already was. */
-  readonly committed: Promise<Proposed | undefined>;
+  readonly committed: Promise<CommitResult | undefined>;
 }
 
 /** The results of looking up submissions in Redis. */
-export interface LookedUp {
+export interface LookupResult {
   /** Undefined if Redis was needed and did not respond. */
   readonly stored: ReadonlySet<string> | undefined;
   /** Undefined if Redis was needed and did not respond. */
@@ -68,51 +68,53 @@ export interface LookedUp {
   /** For the submissions that also match finished tasks, by their ID. */
   readonly retained: ReadonlyMap<string, string> | undefined;
   /** Whether each task in `after` exists; undefined if Redis was needed and did not respond. */
-  readonly awaited: ReadonlyMap<string, boolean> | undefined;
+  readonly dependencies: ReadonlyMap<string, boolean> | undefined;
 }
 
 const COMMITTED = Promise.resolve(undefined);
 
 /** The result for submissions that need no Redis lookup. */
-const NOTHING_LOOKED_UP: LookedUp = {
+const EMPTY_LOOKUP: LookupResult = {
   stored: new Set(),
   keys: new Map(),
   holders: new Map(),
   retained: new Map(),
-  awaited: new Map(),
+  dependencies: new Map(),
 };
 
-export class KnownTasks {
-  readonly #parts: KnownTasksParts;
+export class Deduplicator {
+  readonly #parts: DeduplicatorParts;
   /**
    * Submissions in flight, by ID and by idempotency key. A duplicate waits for the original. Bounded by
    * admission control.
    */
-  readonly #underWayById = new Map<string, Known>();
-  readonly #underWayByKey = new Map<string, Known>();
+  readonly #inFlightById = new Map<string, ExistingTask>();
+  readonly #inFlightByKey = new Map<string, ExistingTask>();
 
-  constructor(parts: KnownTasksParts) {
+  constructor(parts: DeduplicatorParts) {
     this.#parts = parts;
   }
 
   /** Registers a task that is being proposed. */
-  begin(definition: TaskDefinition, committed: Promise<Proposed>): void {
+  begin(definition: TaskDefinition, committed: Promise<CommitResult>): void {
     const { id } = definition;
     const idempotencyKey = idempotencyKeyOf(definition);
-    const known = { id, definition, committed };
-    this.#underWayById.set(id, known);
-    if (idempotencyKey !== "") this.#underWayByKey.set(idempotencyKey, known);
+    const task = { id, definition, committed };
+    this.#inFlightById.set(id, task);
+    if (idempotencyKey !== "") this.#inFlightByKey.set(idempotencyKey, task);
   }
 
   /** Unregisters a task once its proposal is committed or lost. */
   end(definition: TaskDefinition): void {
-    this.#underWayById.delete(definition.id);
-    this.#underWayByKey.delete(idempotencyKeyOf(definition));
+    this.#inFlightById.delete(definition.id);
+    this.#inFlightByKey.delete(idempotencyKeyOf(definition));
   }
 
   /** Submissions that need Redis would otherwise be rejected in the first moments of every term. */
   ready(definitions: readonly TaskDefinition[], resend: boolean): Promise<void> | undefined {
-    return resend || definitions.some(namesOthers) ? this.#parts.progress.caughtUp() : undefined;
+    return resend || definitions.some(refersToOtherTasks)
+      ? this.#parts.progress.caughtUp()
+      : undefined;
   }
 
   /**
@@ -124,49 +126,49 @@ export class KnownTasks {
     definitions: readonly TaskDefinition[],
     resend: boolean,
     matchingFinished: readonly TaskDefinition[] = [],
-  ): Promise<LookedUp> {
-    if (!resend && !definitions.some(namesOthers)) return NOTHING_LOOKED_UP;
-    const unknown = definitions.filter((definition) => this.recent(definition) === undefined);
-    const texts = (of: (definition: TaskDefinition) => readonly string[]): readonly string[] => [
+  ): Promise<LookupResult> {
+    if (!resend && !definitions.some(refersToOtherTasks)) return EMPTY_LOOKUP;
+    const unknown = definitions.filter((definition) => this.findRecent(definition) === undefined);
+    const distinct = (of: (definition: TaskDefinition) => readonly string[]): readonly string[] => [
       ...new Set(unknown.flatMap(of).filter((text) => text !== "")),
     ];
     const { reader, now } = this.#parts;
-    const [stored, keys, holders, retained, awaited] = await Promise.all([
+    const [stored, keys, holders, retained, dependencies] = await Promise.all([
       resend && unknown.length > 0 ? this.#storedIds(unknown) : new Set<string>(),
-      this.#asked(
-        texts((task) => [idempotencyKeyOf(task)]),
+      this.#readIfAny(
+        distinct((task) => [idempotencyKeyOf(task)]),
         new Map<string, string>(),
         (keys) => reader.idempotent(keys, now()),
       ),
-      this.#asked(
-        texts((task) => [uniqueKeyOf(task)]),
+      this.#readIfAny(
+        distinct((task) => [uniqueKeyOf(task)]),
         new Map<string, string>(),
         (keys) => reader.holders(keys),
       ),
-      this.#asked(matchingFinished, new Map<string, string>(), (tasks) =>
+      this.#readIfAny(matchingFinished, new Map<string, string>(), (tasks) =>
         reader.newestWithKey(tasks),
       ),
-      this.#existing(texts(({ after }) => after)),
+      this.#existing(distinct(({ after }) => after)),
     ]);
-    return { stored, keys, holders, retained, awaited };
+    return { stored, keys, holders, retained, dependencies };
   }
 
   /** The recent log cannot tell whether retention has removed a task, so Redis is asked about it too. */
   async #existing(ids: readonly string[]): Promise<ReadonlyMap<string, boolean> | undefined> {
     const { reader, speculativeState, progress, proposer } = this.#parts;
     const exists = new Map(ids.map((id) => [id, true]));
-    const asked = ids.filter(
-      (id) => !this.#underWayById.has(id) && !speculativeState.isInMemory(id),
+    const unconfirmed = ids.filter(
+      (id) => !this.#inFlightById.has(id) && !speculativeState.isInMemory(id),
     );
-    if (asked.length === 0) return exists;
-    const wasKnown = new Set(asked.filter((id) => this.#isKnown(id)));
+    if (unconfirmed.length === 0) return exists;
+    const wasKnown = new Set(unconfirmed.filter((id) => this.#isKnown(id)));
     await proposer.lastExpiry;
     const index = proposer.lastIndex;
     const isReadable = (await this.#read(() => Promise.resolve(true))) ?? false;
     if (!isReadable || !(await progress.reached(index))) return undefined;
-    const stored = await this.#read(() => reader.existing(asked));
+    const stored = await this.#read(() => reader.existing(unconfirmed));
     if (stored === undefined) return undefined;
-    for (const id of asked) {
+    for (const id of unconfirmed) {
       // An earlier slice of the same request may be submitting an unknown one right now.
       if (!stored.has(id) && !wasKnown.has(id)) exists.delete(id);
       else exists.set(id, stored.has(id));
@@ -175,21 +177,21 @@ export class KnownTasks {
   }
 
   /** Returns the task in flight that a submission duplicates, if any. */
-  underWay(definition: TaskDefinition): Known | undefined {
+  findInFlight(definition: TaskDefinition): ExistingTask | undefined {
     const idempotencyKey = idempotencyKeyOf(definition);
-    const ofKey = idempotencyKey === "" ? undefined : this.#underWayByKey.get(idempotencyKey);
-    return this.#underWayById.get(definition.id) ?? ofKey;
+    const byKey = idempotencyKey === "" ? undefined : this.#inFlightByKey.get(idempotencyKey);
+    return this.#inFlightById.get(definition.id) ?? byKey;
   }
 
   /** Returns the task that a submission duplicates, if it can be found without Redis. */
-  recent(asked: TaskDefinition): Known | undefined {
-    const underWay = this.underWay(asked);
-    if (underWay !== undefined) return underWay;
-    const { id } = asked;
-    const idempotencyKey = idempotencyKeyOf(asked);
+  findRecent(submitted: TaskDefinition): ExistingTask | undefined {
+    const inFlight = this.findInFlight(submitted);
+    if (inFlight !== undefined) return inFlight;
+    const { id } = submitted;
+    const idempotencyKey = idempotencyKeyOf(submitted);
     const { definitions, speculativeState, now } = this.#parts;
-    const ofKey = idempotencyKey === "" ? undefined : definitions.ofKey(idempotencyKey, now());
-    const definition = definitions.get(id) ?? ofKey;
+    const byKey = idempotencyKey === "" ? undefined : definitions.ofKey(idempotencyKey, now());
+    const definition = definitions.get(id) ?? byKey;
     // Only Redis knows whether a submission with a unique or debounce key created a task.
     if (definition !== undefined && !mayMatchExisting(definition)) {
       return { id: definition.id, definition, committed: COMMITTED };
@@ -200,16 +202,16 @@ export class KnownTasks {
   }
 
   /** Returns the task that a submission duplicates, or undefined if it is new. */
-  known(
+  find(
     definition: TaskDefinition,
-    { stored, keys, holders, retained }: LookedUp,
-  ): Known | undefined {
-    const recent = this.recent(definition);
+    { stored, keys, holders, retained }: LookupResult,
+  ): ExistingTask | undefined {
+    const recent = this.findRecent(definition);
     if (recent !== undefined) return recent;
     const { id } = definition;
-    const known = stored?.has(id) === true ? id : keys?.get(idempotencyKeyOf(definition));
-    if (known !== undefined) {
-      return { id: known, definition: undefined, committed: COMMITTED, isStored: true };
+    const storedId = stored?.has(id) === true ? id : keys?.get(idempotencyKeyOf(definition));
+    if (storedId !== undefined) {
+      return { id: storedId, definition: undefined, committed: COMMITTED, isStored: true };
     }
     const holder = holders?.get(uniqueKeyOf(definition)) ?? retained?.get(id);
     // An adoption changes the parent, so the submission must enter the log.
@@ -222,12 +224,12 @@ export class KnownTasks {
    * Returns the reason to reject a new submission, if any. A key that cannot be looked up might create a
    * duplicate task, and all dependencies must exist.
    *
-   * @param before the earlier items of the same request
+   * @param earlierIds the earlier items of the same request
    */
   rejectionOf(
     { idempotencyKey, uniqueKey, debounce, after, parent, joinsParent }: TaskDefinition,
-    { stored, keys, holders, retained, awaited }: LookedUp,
-    before: ReadonlySet<string>,
+    { stored, keys, holders, retained, dependencies }: LookupResult,
+    earlierIds: ReadonlySet<string>,
   ): QueueError | undefined {
     // A parent resubmits its children long afterwards. The cache has them only if it still has the parent.
     if (
@@ -235,18 +237,18 @@ export class KnownTasks {
       joinsParent === true &&
       this.#parts.definitions.get(parent) === undefined
     ) {
-      return redisNeeded("look up the children of the parent");
+      return redisRequired("look up the children of the parent");
     }
-    if (keys === undefined && idempotencyKey !== "") return redisNeeded("look up the key");
+    if (keys === undefined && idempotencyKey !== "") return redisRequired("look up the key");
     if ((holders === undefined || retained === undefined) && uniqueKey !== "")
-      return redisNeeded("look up the uniqueKey");
+      return redisRequired("look up the uniqueKey");
     if (debounce !== undefined && !this.#isReadable())
-      return redisNeeded("look up the debounce key");
+      return redisRequired("look up the debounce key");
     const unknown = after.find(
-      (id) => !before.has(id) && !(awaited?.get(id) ?? this.#surelyExists(id)),
+      (id) => !earlierIds.has(id) && !(dependencies?.get(id) ?? this.#certainlyExists(id)),
     );
     if (unknown === undefined) return undefined;
-    if (awaited === undefined) return redisNeeded("look up the tasks in after");
+    if (dependencies === undefined) return redisRequired("look up the tasks in after");
     return new QueueError(
       "invalid_field",
       `after refers to task ${unknown}, which does not exist or was removed: omit it`,
@@ -264,7 +266,7 @@ export class KnownTasks {
     }
   }
 
-  #surelyExists(id: string): boolean {
+  #certainlyExists(id: string): boolean {
     const { speculativeState, definitions } = this.#parts;
     return this.#isKnown(id) && (speculativeState.isInMemory(id) || !definitions.mayBeRemoved(id));
   }
@@ -272,7 +274,7 @@ export class KnownTasks {
   /** Whether the task is known to exist without asking Redis. */
   #isKnown(id: string): boolean {
     const { speculativeState, definitions } = this.#parts;
-    if (this.#underWayById.has(id) || speculativeState.isInMemory(id)) return true;
+    if (this.#inFlightById.has(id) || speculativeState.isInMemory(id)) return true;
     const definition = definitions.get(id);
     return definition !== undefined && !mayMatchExisting(definition);
   }
@@ -287,12 +289,12 @@ export class KnownTasks {
   }
 
   /** Undefined if Redis was needed and did not respond. */
-  async #asked<Name, T>(
+  async #readIfAny<Name, T>(
     names: readonly Name[],
-    nothing: T,
-    ask: (names: readonly Name[]) => Promise<T>,
+    empty: T,
+    read: (names: readonly Name[]) => Promise<T>,
   ): Promise<T | undefined> {
-    return names.length === 0 ? nothing : this.#read(() => ask(names));
+    return names.length === 0 ? empty : this.#read(() => read(names));
   }
 
   /** Undefined if Redis is unavailable or has lost writes. */
@@ -308,11 +310,11 @@ export class KnownTasks {
 }
 
 /** Whether the task has a key or dependencies, which may refer to tasks older than the recent log. */
-function namesOthers(task: TaskDefinition): boolean {
+function refersToOtherTasks(task: TaskDefinition): boolean {
   return task.idempotencyKey !== "" || mayMatchExisting(task) || task.after.length > 0;
 }
 
-function redisNeeded(what: string): QueueError {
+function redisRequired(what: string): QueueError {
   return new QueueError("redis_unavailable", `Redis is needed to ${what}`, {
     retryAfterMs: 1_000,
   });

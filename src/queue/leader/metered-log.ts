@@ -2,7 +2,7 @@
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { CommandLog, LogProposal } from "./entry-proposer.js";
 
-export class CountedLog implements CommandLog {
+export class MeteredLog implements CommandLog {
   readonly #log: CommandLog;
   /** The size of each unapplied entry, in log order. Admission control limits the total. */
   readonly #unapplied: { readonly index: number; readonly bytes: number; readonly atMs: number }[] =

@@ -2,7 +2,7 @@
 // sized from the measured commit delay. Heartbeats, leases and reports bypass the window, so they
 // never wait behind more than that. See docs/internals/decisions/0029-flow-control.md.
 import { noLongerLeading, QueueError } from "../../contract/errors.js";
-import { EndOfTurn } from "./end-of-turn.js";
+import { CoalescingTrigger } from "./coalescing-trigger.js";
 
 const KIB = 1_024;
 /** Below this, the fixed cost of a commit would dominate. */
@@ -18,12 +18,12 @@ const QUEUEING_MS = 50;
 const MAX_TARGET_MS = 3_000;
 /** Redis may trail the log by this much before the window shrinks and stops moving. */
 const REDIS_LAG_MS = 400;
-/** A slice keeps its share for at most this long, so that a stalled Redis does not stop the intake. */
+/** A slice keeps its share for at most this long, so that a stalled Redis does not block all calls. */
 const MAX_HOLD_MS = 1_000;
 const RETRY = { retryAfterMs: 1_000 };
 
-/** Identifies a call to the intake. */
-export interface IntakeCall {
+/** Identifies the sender of a call, and limits its wait. */
+export interface FlowControlCall {
   readonly sender?: string | undefined;
   /** The call is rejected if it has not started within this time. Default: no limit. */
   readonly timeoutMs?: number | undefined;
@@ -32,7 +32,7 @@ export interface IntakeCall {
 /** Returns a slice's share of the window. Call it exactly once. */
 export type Release = () => void;
 
-export interface IntakeParts {
+export interface FlowControllerParts {
   readonly monotonicMs: () => number;
   /** Age of the oldest entry that Redis has not applied; 0 while Redis is unavailable. */
   readonly redisLagMs: () => number;
@@ -52,15 +52,15 @@ interface Sender {
   inFlightBytes: number;
 }
 
-export class Intake {
-  readonly #parts: IntakeParts;
+export class FlowController {
+  readonly #parts: FlowControllerParts;
   /** Senders with work that is waiting or in flight. */
   readonly #senders = new Map<string, Sender>();
   /** Senders with waiting work, in round-robin order. */
-  readonly #turns = new Set<Sender>();
-  readonly #nextTurn = new EndOfTurn(() => {
-    this.#turnBytes = 0;
-    this.#isTurnOver = false;
+  readonly #roundRobin = new Set<Sender>();
+  readonly #nextIteration = new CoalescingTrigger(() => {
+    this.#iterationBytes = 0;
+    this.#mustYield = false;
     this.#start();
   });
   /** Committed slices that keep their share of the window until Redis catches up, oldest first. */
@@ -69,14 +69,14 @@ export class Intake {
   #windowBytes = MIN_WINDOW_BYTES;
   #inFlightBytes = 0;
   #waitingBytes = 0;
-  /** Started since the intake last yielded to the event loop. */
-  #turnBytes = 0;
-  #isTurnOver = false;
+  /** Bytes started since the last yield to the event loop. */
+  #iterationBytes = 0;
+  #mustYield = false;
   /** The delay of a slice that has the window to itself: network, disk and CPU, but no queueing. */
   #baseDelayMs = 0;
   #isClosed = false;
 
-  constructor(parts: IntakeParts) {
+  constructor(parts: FlowControllerParts) {
     this.#parts = parts;
   }
 
@@ -95,7 +95,7 @@ export class Intake {
    * @throws QueueError "overloaded" if too much is already waiting
    */
   enqueue(
-    { sender: id = "", timeoutMs = Infinity }: IntakeCall,
+    { sender: id = "", timeoutMs = Infinity }: FlowControlCall,
     sliceBytes: readonly number[],
   ): Promise<Release>[] {
     if (this.#isClosed) throw noLongerLeading();
@@ -109,7 +109,7 @@ export class Intake {
     if (sliceBytes.length === 0) return [];
     const sender = this.#senders.get(id) ?? { id, waiting: [], inFlightBytes: 0 };
     this.#senders.set(id, sender);
-    this.#turns.add(sender);
+    this.#roundRobin.add(sender);
     const call = { startByMs: this.#parts.monotonicMs() + timeoutMs };
     const starts = sliceBytes.map((bytes) => {
       this.#waitingBytes += bytes;
@@ -130,7 +130,8 @@ export class Intake {
     const others = this.#senders.size - (own === undefined ? 0 : 1);
     const unusedBytes = this.#windowBytes - this.#inFlightBytes + (own?.inFlightBytes ?? 0);
     const shareBytes = this.#windowBytes / (others + 1);
-    const isContended = this.#turns.size > (own !== undefined && this.#turns.has(own) ? 1 : 0);
+    const isContended =
+      this.#roundRobin.size > (own !== undefined && this.#roundRobin.has(own) ? 1 : 0);
     const bytes = isContended ? shareBytes : Math.max(shareBytes, unusedBytes);
     return Math.max(MIN_CREDIT_BYTES, Math.round(2 * bytes));
   }
@@ -154,19 +155,19 @@ export class Intake {
     for (const { sender, bytes } of this.#held.splice(0, kept < 0 ? Infinity : kept)) {
       sender.inFlightBytes -= bytes;
       this.#inFlightBytes -= bytes;
-      this.#forgetIfIdle(sender);
+      this.#removeIfIdle(sender);
     }
     this.#start();
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#nextTurn.stop();
+    this.#nextIteration.stop();
     this.#reject(() => true, noLongerLeading);
   }
 
   #reject(matches: (slice: Slice) => boolean, errorOf: () => QueueError): void {
-    for (const sender of this.#turns) {
+    for (const sender of this.#roundRobin) {
       const rejected = sender.waiting.filter(matches);
       if (rejected.length === 0) continue;
       sender.waiting = sender.waiting.filter((slice) => !matches(slice));
@@ -175,18 +176,18 @@ export class Intake {
         this.#waitingBytes -= bytes;
         reject(error);
       }
-      this.#forgetIfIdle(sender);
+      this.#removeIfIdle(sender);
     }
   }
 
   #start(): void {
     // A sender that is added again is visited again, after the others.
-    for (const sender of this.#turns) {
+    for (const sender of this.#roundRobin) {
       if (this.#inFlightBytes >= this.#windowBytes) return;
-      if (this.#isTurnOver) return;
-      this.#turns.delete(sender);
+      if (this.#mustYield) return;
+      this.#roundRobin.delete(sender);
       const slice = sender.waiting.shift();
-      if (sender.waiting.length > 0) this.#turns.add(sender);
+      if (sender.waiting.length > 0) this.#roundRobin.add(sender);
       if (slice !== undefined) this.#startSlice(sender, slice);
     }
   }
@@ -196,18 +197,18 @@ export class Intake {
     this.#waitingBytes -= bytes;
     if (call.startByMs < startedAtMs) {
       reject(timedOut());
-      this.#forgetIfIdle(sender);
+      this.#removeIfIdle(sender);
       return;
     }
     call.startByMs = Infinity;
     const isAlone = this.#inFlightBytes === 0;
     sender.inFlightBytes += bytes;
     this.#inFlightBytes += bytes;
-    this.#turnBytes += bytes;
+    this.#iterationBytes += bytes;
     // One slice of a call per iteration, so that no later call can overtake the next slice.
-    if (this.#turnBytes >= this.sliceBytes || sender.waiting[0]?.call === call) {
-      this.#isTurnOver = true;
-      this.#nextTurn.request();
+    if (this.#iterationBytes >= this.sliceBytes || sender.waiting[0]?.call === call) {
+      this.#mustYield = true;
+      this.#nextIteration.request();
     }
     resolve(() => {
       const nowMs = this.#parts.monotonicMs();
@@ -223,15 +224,15 @@ export class Intake {
     const targetMs = Math.min(MAX_TARGET_MS, QUEUEING_MS + 2 * this.#baseDelayMs);
     const observedMs = Math.max(1, delayMs, this.#parts.redisLagMs() - REDIS_LAG_MS);
     const change = Math.min(1, Math.max(-0.5, targetMs / observedMs - 1));
-    // A window that is mostly empty says nothing about a larger one.
+    // Do not grow a window that is mostly empty: its delay does not predict that of a larger one.
     if (change > 0 && 2 * this.#inFlightBytes < this.#windowBytes) return;
     const resized = this.#windowBytes + change * bytes;
     this.#windowBytes = Math.min(MAX_WINDOW_BYTES, Math.max(MIN_WINDOW_BYTES, resized));
   }
 
-  #forgetIfIdle(sender: Sender): void {
+  #removeIfIdle(sender: Sender): void {
     if (sender.waiting.length > 0) return;
-    this.#turns.delete(sender);
+    this.#roundRobin.delete(sender);
     if (sender.inFlightBytes === 0) this.#senders.delete(sender.id);
   }
 }

@@ -1,5 +1,5 @@
-// Runs a callback once at the end of an event loop turn, to batch that turn's work.
-export class EndOfTurn {
+// Runs a callback once at the end of an event loop iteration, to batch that iteration's work.
+export class CoalescingTrigger {
   readonly #run: () => void;
   #due: NodeJS.Immediate | undefined;
   #stopped = false;
@@ -8,7 +8,7 @@ export class EndOfTurn {
     this.#run = run;
   }
 
-  /** Schedules the callback. Requests within one turn are coalesced. */
+  /** Schedules the callback. Requests within one iteration are coalesced. */
   request(): void {
     if (this.#stopped) return;
     this.#due ??= setImmediate(() => {

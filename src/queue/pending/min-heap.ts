@@ -1,13 +1,13 @@
-// A binary heap in which only the first element may change its rank.
+// A binary min-heap. Only the first element may change its key.
 
-export class HeadHeap<T> {
+export class MinHeap<T> {
   readonly #isBefore: (a: T, b: T) => boolean;
   readonly #items: T[];
 
   constructor(items: readonly T[], isBefore: (a: T, b: T) => boolean) {
     this.#isBefore = isBefore;
     this.#items = [...items];
-    for (let at = (items.length >>> 1) - 1; at >= 0; at -= 1) this.#sink(at);
+    for (let at = (items.length >>> 1) - 1; at >= 0; at -= 1) this.#siftDown(at);
   }
 
   get size(): number {
@@ -31,19 +31,19 @@ export class HeadHeap<T> {
     return this.#items[0];
   }
 
-  /** Restores the heap order after the first element's rank has dropped. */
-  firstFellBack(): void {
-    this.#sink(0);
+  /** Restores the heap order after the first element's key has increased. */
+  fixFirst(): void {
+    this.#siftDown(0);
   }
 
   removeFirst(): void {
     const last = this.#items.pop();
     if (last === undefined || this.#items.length === 0) return;
     this.#items[0] = last;
-    this.#sink(0);
+    this.#siftDown(0);
   }
 
-  #sink(start: number): void {
+  #siftDown(start: number): void {
     const items = this.#items;
     const item = items[start];
     if (item === undefined) return;

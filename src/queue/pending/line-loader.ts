@@ -1,0 +1,168 @@
+// Plans the Redis reads of one line and loads their results into its cache. A read refills the flows that are
+// low, and continues the scan for evicted keys: those that have pending tasks in Redis but no flow in memory.
+import { taskSequence } from "../state/committed-entry.js";
+import { type FlowQuery, type LinePage, type LineQuery, NO_KEY } from "../task/backlog-query.js";
+import { type Flow, UNREAD } from "./flow.js";
+import type { LineCache, LineContext } from "./line-cache.js";
+
+/** Tasks worth reading for one flow, even if other flows then wait for the next read. */
+const MIN_FLOW_READ = 16;
+/** The pause after a scan for each item that it could not use. Limits Redis time spent on such items. */
+export const PAUSE_PER_SKIP_MS = 0.05;
+
+/** One pass over the line's keys in Redis, in key order. */
+interface Scan {
+  afterKey: string;
+  /** Later tasks wait for the next scan. Otherwise a stream of ascending keys would never let this one end. */
+  readonly beforeSequence: number;
+  runnableKeys: number;
+  blockedKeys: number;
+}
+
+export class LineLoader {
+  readonly #lineName: string;
+  readonly #queue: string;
+  readonly #context: LineContext;
+  readonly #cache: LineCache;
+  #scan: Scan | undefined;
+  /** When an evicted key may next be runnable. */
+  #scanDueMs = Infinity;
+  #scanPausedUntilMs = 0;
+  /** The newest entry with a task of an evicted key; 0 once Redis has it. */
+  #evictedIndex = 0;
+  /**
+   * More keys are runnable than fit in memory. Each is evicted after its turn, and scans provide the round
+   * robin. The line sets this, and a scan that finds few enough keys clears it.
+   */
+  isOversubscribed = false;
+
+  constructor(lineName: string, queue: string, context: LineContext, cache: LineCache) {
+    this.#lineName = lineName;
+    this.#queue = queue;
+    this.#context = context;
+    this.#cache = cache;
+  }
+
+  get hasEvictedKeys(): boolean {
+    return this.#scan !== undefined || this.#scanDueMs < Infinity || this.#evictedIndex > 0;
+  }
+
+  /** Schedules a scan for an evicted key that Redis has from `index` on, and that may run at `dueMs`. */
+  keyEvicted(index: number, dueMs = 0): void {
+    this.#scanDueMs = Math.min(this.#scanDueMs, dueMs);
+    if (index > this.#context.redisIndex) this.#evictedIndex = Math.max(this.#evictedIndex, index);
+  }
+
+  requestScan(): void {
+    this.#scanDueMs = 0;
+  }
+
+  /** The per-key limits have changed, so any evicted key may be runnable now. */
+  limitsChanged(): void {
+    if (this.hasEvictedKeys) this.requestScan();
+    this.#scanPausedUntilMs = 0;
+  }
+
+  /** Redis has applied more entries, which may contain tasks of evicted keys. */
+  redisReached(): void {
+    if (this.#evictedIndex > 0) this.requestScan();
+    if (this.#evictedIndex <= this.#context.redisIndex) this.#evictedIndex = 0;
+  }
+
+  needsRead(nowMs: number): boolean {
+    if (this.#cache.capacity === 0) return false;
+    for (const flow of this.#cache.lowFlows) {
+      if (flow.exhaustedIndex < this.#context.redisIndex) return true;
+    }
+    return this.#needsScan(nowMs);
+  }
+
+  /** Plans a read of about `maxTasks` tasks. Pass the result to `load`. */
+  planRead(maxTasks: number, nowMs: number): LineQuery {
+    const { redisIndex, gate } = this.#context;
+    const cache = this.#cache;
+    const share = Math.max(MIN_FLOW_READ, Math.floor(maxTasks / Math.max(1, cache.lowFlows.size)));
+    const limit = Math.min(Math.ceil(cache.flowCapacity / 2), share, maxTasks);
+    const flows: FlowQuery[] = [];
+    for (const { key, cursor, exhaustedIndex } of cache.lowFlows) {
+      if (flows.length * limit >= maxTasks) break;
+      if (exhaustedIndex < redisIndex) flows.push({ key, afterSequence: cursor, limit });
+    }
+    const query = { line: this.#lineName, ordered: gate.isOrdered(this.#queue), flows };
+    if (!this.#needsScan(nowMs)) return query;
+    if (this.#scan === undefined) {
+      const beforeSequence = taskSequence(redisIndex + 1, 0);
+      this.#scan = { afterKey: NO_KEY, beforeSequence, runnableKeys: 0, blockedKeys: 0 };
+      this.#scanDueMs = Infinity;
+    }
+    const keys = Math.min(Math.ceil(maxTasks / 2), cache.maxKeys - cache.activeKeys);
+    return { ...query, scan: { afterKey: this.#scan.afterKey, limit: keys } };
+  }
+
+  /** @param isTaken whether an entry that Redis lacks has assigned or cancelled the task */
+  load(query: LineQuery, page: LinePage, isTaken: (id: string) => boolean, nowMs: number): void {
+    const cache = this.#cache;
+    if (cache.capacity === 0 || query.ordered !== this.#context.gate.isOrdered(this.#queue)) return;
+    const refilled = query.flows.flatMap(({ key, afterSequence }, at) => {
+      const [flow, read] = [cache.flows.get(key), page.flows[at]];
+      // If tasks were evicted during the read, it would leave a gap.
+      if (flow?.cursor !== afterSequence || read === undefined) return [];
+      cache.fill(flow, read, isTaken);
+      return flow;
+    });
+    const found = this.#loadScan(query, page, isTaken, nowMs);
+    cache.mergeUnapplied();
+    for (const flow of [...refilled, ...found]) {
+      cache.truncate(flow, cache.flowCapacity);
+      cache.lowFlows.delete(flow);
+      cache.update(flow);
+    }
+    // These keys may be evicted again after one turn, so reading ahead for them would be wasted.
+    if (this.#scan === undefined && !this.isOversubscribed) return;
+    for (const flow of found) if (flow.tasks.size > 0) cache.lowFlows.delete(flow);
+  }
+
+  /** Opens a flow for each scanned key that can use one, and returns those flows. */
+  #loadScan(
+    query: LineQuery,
+    page: LinePage,
+    isTaken: (id: string) => boolean,
+    nowMs: number,
+  ): Flow[] {
+    const cache = this.#cache;
+    const scan = this.#scan;
+    if (scan === undefined || query.scan === undefined) return [];
+    const found: Flow[] = [];
+    for (const read of page.scanned) {
+      const { key } = read;
+      const [first] = read.tasks;
+      scan.afterKey = key;
+      const opensAtMs = this.#context.gate.keyOpensAtMs(this.#queue, key, nowMs);
+      const isRateLimited = opensAtMs > nowMs && opensAtMs < Infinity;
+      if (first === undefined || isRateLimited) scan.blockedKeys += 1;
+      else scan.runnableKeys += 1;
+      if (first === undefined || cache.flows.has(key)) continue;
+      const staysEvicted = isRateLimited && !cache.canThrottleKey;
+      if (staysEvicted) this.#scanDueMs = Math.min(this.#scanDueMs, opensAtMs);
+      else if (first.sequence >= scan.beforeSequence) this.requestScan();
+      else {
+        const flow = cache.open(key, UNREAD);
+        cache.fill(flow, read, isTaken);
+        found.push(flow);
+      }
+    }
+    if (page.scanned.length < query.scan.limit) {
+      this.#scan = undefined;
+      this.#scanPausedUntilMs = nowMs + Math.floor(scan.blockedKeys * PAUSE_PER_SKIP_MS);
+      if (scan.runnableKeys < cache.maxKeys) this.isOversubscribed = false;
+    }
+    return found;
+  }
+
+  #needsScan(nowMs: number): boolean {
+    const isDue = nowMs >= Math.max(this.#scanDueMs, this.#scanPausedUntilMs);
+    if (this.#scan === undefined && !isDue) return false;
+    const { activeKeys, maxKeys } = this.#cache;
+    return activeKeys < (this.isOversubscribed ? maxKeys / 2 : maxKeys);
+  }
+}

@@ -1,0 +1,89 @@
+// The order in which the flows of one line take turns. Ready flows form a doubly linked list, so that a turn
+// takes constant time for any number of keys. A flow at a per-key limit leaves the list until it is unblocked.
+import type { Flow } from "./flow.js";
+import { MinHeap } from "./min-heap.js";
+
+/** Shared by all lines, so that their flows can be compared by `Flow.ticket`. */
+export interface TicketCounter {
+  lastTicket: number;
+}
+
+export class RoundRobin {
+  readonly #tickets: TicketCounter;
+  #first: Flow | undefined;
+  #last: Flow | undefined;
+  #blockedCount = 0;
+  /** Flows that are blocked by their rate limit. May still list flows that were closed. */
+  readonly #throttled = new MinHeap<{ flow: Flow; untilMs: number }>(
+    [],
+    (a, b) => a.untilMs < b.untilMs,
+  );
+
+  constructor(tickets: TicketCounter) {
+    this.#tickets = tickets;
+  }
+
+  /** The flow whose turn it is. */
+  get first(): Flow | undefined {
+    return this.#first;
+  }
+
+  get blockedCount(): number {
+    return this.#blockedCount;
+  }
+
+  get throttledCount(): number {
+    return this.#throttled.size;
+  }
+
+  /** When the next throttled flow may start a task. */
+  get wakesAtMs(): number {
+    return this.#throttled.first()?.untilMs ?? Infinity;
+  }
+
+  /** A flow that is set to "ready" goes to the back of the list, even if it was already ready. */
+  setState(flow: Flow, state: Flow["state"]): void {
+    if (flow.state === "ready") this.#unlink(flow);
+    if (flow.state === "blocked") this.#blockedCount -= 1;
+    flow.state = state;
+    if (state === "blocked") this.#blockedCount += 1;
+    if (state === "ready") this.#append(flow);
+  }
+
+  /** Schedules a blocked flow to be unblocked at `untilMs`. */
+  throttle(flow: Flow, untilMs: number): void {
+    this.#throttled.push({ flow, untilMs });
+  }
+
+  unblock(flow: Flow): void {
+    if (flow.state === "blocked") this.setState(flow, flow.tasks.size > 0 ? "ready" : "empty");
+  }
+
+  /** Unblocks the throttled flows that are due. */
+  wake(nowMs: number): void {
+    const throttled = this.#throttled;
+    for (let next = throttled.first(); next && next.untilMs <= nowMs; next = throttled.first()) {
+      throttled.removeFirst();
+      this.unblock(next.flow);
+    }
+  }
+
+  #append(flow: Flow): void {
+    this.#tickets.lastTicket += 1;
+    flow.ticket = this.#tickets.lastTicket;
+    flow.previous = this.#last;
+    if (this.#last === undefined) this.#first = flow;
+    else this.#last.next = flow;
+    this.#last = flow;
+  }
+
+  #unlink(flow: Flow): void {
+    const { previous, next } = flow;
+    if (previous === undefined) this.#first = next;
+    else previous.next = next;
+    if (next === undefined) this.#last = previous;
+    else next.previous = previous;
+    flow.previous = undefined;
+    flow.next = undefined;
+  }
+}
