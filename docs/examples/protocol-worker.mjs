@@ -39,12 +39,12 @@ function attach() {
   const node = nodes[attachment % nodes.length];
   const stream = new ExternalWorkerService(node, credentials.createInsecure()).Work();
   /** @type {NodeJS.Timeout | undefined} */
-  let beat;
+  let keepaliveTimer;
   const send = (/** @type {object} */ message) => stream.write(message);
   const report = () => {
     const reports = [...held.values()].flatMap((one) => one.report ?? []);
     // No lease is needed: the mesh accepts a report unless it has released the attempt.
-    if (reports.length > 0 && beat !== undefined) send({ reports: { reports } });
+    if (reports.length > 0 && keepaliveTimer !== undefined) send({ reports: { reports } });
   };
   stream.on("data", (/** @type {any} */ message) => {
     switch (message.kind) {
@@ -59,8 +59,8 @@ function attach() {
           send({ keepalive: { sequence } });
         };
         keepalive();
-        clearInterval(beat);
-        beat = setInterval(keepalive, lease_ms / 4);
+        clearInterval(keepaliveTimer);
+        keepaliveTimer = setInterval(keepalive, lease_ms / 4);
         report();
         console.log(`${worker_id} takes tasks`);
         break;
@@ -109,7 +109,7 @@ function attach() {
     }
   });
   stream.on("error", () => {
-    clearInterval(beat);
+    clearInterval(keepaliveTimer);
     setTimeout(attach, 100);
   });
   const types = ["upper"];

@@ -32,7 +32,7 @@ class Counter implements StateMachine {
   }
 }
 
-/** Adds up `amounts` in `folder`, each when the one before is committed; returns all counters. */
+/** Commits `amounts` one at a time, with the logs in `folder`. Returns each node's counter. */
 export async function countOnThreeNodes(folder: string, amounts: readonly number[]) {
   const ids = ["a", "b", "c"].map(nodeId);
   const membership = { ...emptyMembership, voters: ids.map((id) => ({ id, address: id })) };
@@ -56,10 +56,10 @@ export async function countOnThreeNodes(folder: string, amounts: readonly number
   const leaders = await Promise.all(servers.map(({ node }) => node.whenLed()));
   const leader = find(leaders[0] ?? "");
   for (const amount of amounts) await leader?.node.commit(Buffer.from(String(amount)));
-  // A linearizable read on each node waits until it has applied all that was committed before.
+  // A linearizable read on each node waits until it has applied every earlier commit.
   for (const { node } of servers) await node.readIndex();
   for (const { node, log } of servers) {
-    await node.takeSnapshot(); // The next start begins here.
+    await node.takeSnapshot(); // A restart resumes from this snapshot.
     await node.stop();
     await log.close();
   }

@@ -5,7 +5,7 @@ import logging
 
 from taskmesh import App, current_task
 
-app = App()  # finds the mesh by TASKMESH_NODES, or at localhost:50051
+app = App()  # connects to TASKMESH_NODES, or to localhost:50051
 logger = logging.getLogger(__name__)
 
 

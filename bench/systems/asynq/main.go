@@ -1,6 +1,15 @@
-// A process of Asynq as the benchmarks need it: PORT QUEUE CONCURRENCY. It does what standard input tells it,
-// a JSON object for each order, and answers on standard output. With a concurrency of 0 it is a client alone,
-// else it runs tasks, too: the types that taskmesh has built in.
+// Command asynq is the Asynq client and worker that the benchmarks drive.
+//
+//	asynq PORT QUEUE CONCURRENCY
+//
+// It reads JSON requests from standard input and writes JSON responses to standard output. With a concurrency of 0
+// it is only a client. Otherwise it also runs taskmesh's built-in "process" and "sleep" task types.
+//
+// These choices affect the measurements:
+//   - Asynq has no batch API, so the tasks of a batch are submitted individually, 16 at a time.
+//   - The benchmark drives this process over a pipe, which counts toward latency.
+//   - Workers poll every 10 ms instead of the default second, and the client polls for results every 2 ms.
+//   - Asynq stores completion times in whole seconds, so latency uses the handler's timestamp.
 package main
 
 import (
@@ -21,19 +30,19 @@ import (
 )
 
 const (
-	// Asynq has no call for many tasks: those of a batch are submitted one by one, so many at a time.
+	// The number of concurrent Enqueue calls for one batch.
 	submitters = 16
-	// Of a worker that has nothing to do. By default it waits a second, which every rate and time would tell of.
+	// How often an idle worker polls. The default of one second would distort every measurement.
 	taskCheckInterval = 10 * time.Millisecond
-	// Asynq tells nobody that a task has ended: a client asks.
+	// Asynq does not notify clients when a task completes, so they poll.
 	resultCheckInterval = 2 * time.Millisecond
-	// Without it nothing is kept of a completed task.
+	// Without a retention period, Asynq deletes a task when it completes.
 	retention = time.Hour
-	// Completed tasks are sorted by the second alone: a page has more of them than a second.
+	// Completed tasks are ordered only by the second, so a page must hold more than one second of them.
 	pageSize = 20_000
 )
 
-type order struct {
+type request struct {
 	ID    int             `json:"id"`
 	Do    string          `json:"do"`
 	Tasks int             `json:"tasks"`
@@ -41,13 +50,13 @@ type order struct {
 	Data  json.RawMessage `json:"data"`
 }
 
-type answer struct {
+type response struct {
 	ID    int    `json:"id"`
 	Value any    `json:"value,omitempty"`
 	Error string `json:"error,omitempty"`
 }
 
-// result is what a task leaves. Asynq itself keeps only the second in which it has ended.
+// result is the stored result of a task. AtMs is its completion time in Unix milliseconds.
 type result struct {
 	Output string `json:"output"`
 	AtMs   int64  `json:"atMs"`
@@ -59,11 +68,11 @@ type completion struct {
 }
 
 type program struct {
-	queue     string
-	redis     *redis.Client
-	client    *asynq.Client
-	inspector *asynq.Inspector
-	handling  atomic.Int64
+	queue          string
+	redis          *redis.Client
+	client         *asynq.Client
+	inspector      *asynq.Inspector
+	activeHandlers atomic.Int64
 }
 
 func main() {
@@ -90,72 +99,72 @@ func main() {
 			log.Fatal(err)
 		}
 	}
-	p.obey()
+	p.serve()
 }
 
-// obey returns at the end of standard input, also where the benchmark was killed.
-func (p *program) obey() {
-	orders := json.NewDecoder(os.Stdin)
-	answers := json.NewEncoder(os.Stdout)
-	var writing sync.Mutex
+// serve handles requests until standard input closes, which also happens if the benchmark is killed.
+func (p *program) serve() {
+	decoder := json.NewDecoder(os.Stdin)
+	encoder := json.NewEncoder(os.Stdout)
+	var writeMu sync.Mutex
 	for {
-		var told order
-		if orders.Decode(&told) != nil {
+		var req request
+		if decoder.Decode(&req) != nil {
 			return
 		}
 		go func() {
-			value, err := p.do(told)
-			said := answer{ID: told.ID, Value: value}
+			value, err := p.dispatch(req)
+			resp := response{ID: req.ID, Value: value}
 			if err != nil {
-				said.Error = err.Error()
+				resp.Error = err.Error()
 			}
-			writing.Lock()
-			defer writing.Unlock()
-			if err := answers.Encode(said); err != nil {
+			writeMu.Lock()
+			defer writeMu.Unlock()
+			if err := encoder.Encode(resp); err != nil {
 				log.Fatal(err)
 			}
 		}()
 	}
 }
 
-func (p *program) do(told order) (any, error) {
-	switch told.Do {
+func (p *program) dispatch(req request) (any, error) {
+	switch req.Do {
 	case "submit":
-		return nil, p.submit(told)
+		return nil, p.submit(req)
 	case "run":
-		return nil, p.run(told)
+		return nil, p.run(req)
 	case "unfinished":
 		return p.unfinished()
 	case "running":
 		return p.redis.LLen(context.Background(), p.key("active")).Result()
 	case "handling":
-		return p.handling.Load(), nil
+		return p.activeHandlers.Load(), nil
 	case "completions":
-		return p.completions(told.Tasks)
+		return p.completions(req.Tasks)
 	case "pause":
 		return nil, p.inspector.PauseQueue(p.queue)
 	case "resume":
 		return nil, p.inspector.UnpauseQueue(p.queue)
 	}
-	return nil, fmt.Errorf("no such order: %s", told.Do)
+	return nil, fmt.Errorf("unknown operation: %s", req.Do)
 }
 
-func (p *program) enqueue(told order) (*asynq.TaskInfo, error) {
-	return p.client.Enqueue(asynq.NewTask(told.Type, told.Data), asynq.Queue(p.queue), asynq.Retention(retention))
+func (p *program) enqueue(req request) (*asynq.TaskInfo, error) {
+	return p.client.Enqueue(asynq.NewTask(req.Type, req.Data), asynq.Queue(p.queue), asynq.Retention(retention))
 }
 
-func (p *program) submit(told order) error {
-	if told.Tasks == 1 {
-		_, err := p.enqueue(told)
+func (p *program) submit(req request) error {
+	if req.Tasks == 1 {
+		_, err := p.enqueue(req)
 		return err
 	}
-	var left atomic.Int64
-	left.Store(int64(told.Tasks))
+	var remaining atomic.Int64
+	remaining.Store(int64(req.Tasks))
 	failures := make(chan error, submitters)
 	for range submitters {
 		go func() {
-			for left.Add(-1) >= 0 {
-				if _, err := p.enqueue(told); err != nil {
+			for remaining.Add(-1) >= 0 {
+				if _, err := p.enqueue(req); err != nil {
 					failures <- err
 					return
 				}
@@ -170,8 +179,8 @@ func (p *program) submit(told order) error {
 	return failure
 }
 
-func (p *program) run(told order) error {
-	task, err := p.enqueue(told)
+func (p *program) run(req request) error {
+	task, err := p.enqueue(req)
 	for err == nil && task.State != asynq.TaskStateCompleted {
 		time.Sleep(resultCheckInterval)
 		task, err = p.inspector.GetTaskInfo(p.queue, task.ID)
@@ -179,13 +188,13 @@ func (p *program) run(told order) error {
 	return err
 }
 
-// unfinished counts as Asynq's Inspector does, without the memory that this one measures each time.
+// unfinished counts tasks as Asynq's Inspector does, but skips its memory usage measurement.
 func (p *program) unfinished() (int64, error) {
 	ctx := context.Background()
 	counts := make([]*redis.IntCmd, 0, 4)
-	_, err := p.redis.TxPipelined(ctx, func(all redis.Pipeliner) error {
-		counts = append(counts, all.LLen(ctx, p.key("pending")), all.LLen(ctx, p.key("active")),
-			all.ZCard(ctx, p.key("scheduled")), all.ZCard(ctx, p.key("retry")))
+	_, err := p.redis.TxPipelined(ctx, func(pipe redis.Pipeliner) error {
+		counts = append(counts, pipe.LLen(ctx, p.key("pending")), pipe.LLen(ctx, p.key("active")),
+			pipe.ZCard(ctx, p.key("scheduled")), pipe.ZCard(ctx, p.key("retry")))
 		return nil
 	})
 	var sum int64
@@ -199,7 +208,8 @@ func (p *program) key(state string) string {
 	return "asynq:{" + p.queue + "}:" + state
 }
 
-// completions returns the last so many, and reads a page more to have all of the second with which they begin.
+// completions returns the most recently completed tasks, newest first. It reads one extra page so that it has
+// every task from the earliest second in that range.
 func (p *program) completions(tasks int) ([]completion, error) {
 	count, err := p.redis.ZCard(context.Background(), p.key("completed")).Result()
 	if err != nil {
@@ -207,16 +217,16 @@ func (p *program) completions(tasks int) ([]completion, error) {
 	}
 	found := []completion{}
 	for page := (int(count) + pageSize - 1) / pageSize; page > 0 && len(found) < tasks+pageSize; page-- {
-		ended, err := p.inspector.ListCompletedTasks(p.queue, asynq.PageSize(pageSize), asynq.Page(page))
+		completed, err := p.inspector.ListCompletedTasks(p.queue, asynq.PageSize(pageSize), asynq.Page(page))
 		if err != nil {
 			return nil, err
 		}
-		for _, task := range ended {
-			var left result
-			if err := json.Unmarshal(task.Result, &left); err != nil {
+		for _, task := range completed {
+			var stored result
+			if err := json.Unmarshal(task.Result, &stored); err != nil {
 				return nil, err
 			}
-			found = append(found, completion{Data: task.Payload, AtMs: left.AtMs})
+			found = append(found, completion{Data: task.Payload, AtMs: stored.AtMs})
 		}
 	}
 	slices.SortFunc(found, func(a, b completion) int { return cmp.Compare(b.AtMs, a.AtMs) })
@@ -224,17 +234,17 @@ func (p *program) completions(tasks int) ([]completion, error) {
 }
 
 func (p *program) handle(_ context.Context, task *asynq.Task) error {
-	p.handling.Add(1)
-	defer p.handling.Add(-1)
+	p.activeHandlers.Add(1)
+	defer p.activeHandlers.Add(-1)
 	output, err := outputOf(task)
 	if err != nil {
 		return err
 	}
-	left, err := json.Marshal(result{Output: output, AtMs: time.Now().UnixMilli()})
+	encoded, err := json.Marshal(result{Output: output, AtMs: time.Now().UnixMilli()})
 	if err != nil {
 		return err
 	}
-	_, err = task.ResultWriter().Write(left)
+	_, err = task.ResultWriter().Write(encoded)
 	return err
 }
 
@@ -250,5 +260,5 @@ func outputOf(task *asynq.Task) (string, error) {
 		time.Sleep(time.Duration(data.Ms) * time.Millisecond)
 		return fmt.Sprintf("Slept: %d ms", data.Ms), err
 	}
-	return "", fmt.Errorf("no such type: %s", task.Type())
+	return "", fmt.Errorf("unknown task type: %s", task.Type())
 }

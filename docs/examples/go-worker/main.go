@@ -57,7 +57,8 @@ type attempt struct {
 	report  *mesh.TaskReport
 }
 
-type ending struct {
+// outcome is what an attempt's handler returned.
+type outcome struct {
 	*attempt
 	result  any
 	err     error
@@ -65,19 +66,19 @@ type ending struct {
 }
 
 type worker struct {
-	hello      *mesh.ExternalWorkerHello
-	nodes      []string
-	shortLease time.Duration // paces keepalives and node switches
-	slowest    time.Duration // slowest recent round trip
-	lease      lease
-	presence   *presence // nil until a welcome offers crash detection
-	doubted    uint64    // assignments up to this index may have been reassigned (rule 2)
-	isWelcome  bool      // only hello may be sent before the welcome
-	sequence   uint64
-	sentAt     map[uint64]time.Time
-	held       map[string]*attempt
-	ended      chan ending
-	send       func(*mesh.WorkRequest)
+	hello        *mesh.ExternalWorkerHello
+	nodes        []string
+	shortLease   time.Duration // paces keepalives and node switches
+	slowestRTT   time.Duration // slowest recent round trip
+	lease        lease
+	presence     *presence // nil until a welcome offers crash detection
+	staleThrough uint64    // assignments up to this index may have been reassigned (rule 2)
+	isWelcomed   bool      // only hello may be sent before the welcome
+	sequence     uint64
+	sentAt       map[uint64]time.Time
+	held         map[string]*attempt
+	outcomes     chan outcome
+	send         func(*mesh.WorkRequest)
 }
 
 func main() {
@@ -95,48 +96,48 @@ func main() {
 	w := &worker{
 		hello:      hello,
 		nodes:      strings.Split(nodes, ","),
-		shortLease: 2 * time.Second, // until a node says how long it is
+		shortLease: 2 * time.Second, // until a welcome provides the actual value
 		sentAt:     map[uint64]time.Time{},
 		held:       map[string]*attempt{},
-		ended:      make(chan ending, hello.Slots),
+		outcomes:   make(chan outcome, hello.Slots),
 	}
 	for {
 		node := w.nodes[0]
-		log.Printf("switching from %s to another node: %v", node, w.stayAt(node))
+		log.Printf("switching from %s to another node: %v", node, w.serve(node))
 		w.nodes = append(w.nodes[1:], node)
 		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-// stayAt serves one stream until it breaks or stops granting leases (rule 4).
-func (w *worker) stayAt(node string) error {
+// serve handles one work stream until it breaks or stops granting leases (rule 4).
+func (w *worker) serve(node string) error {
 	connection, err := grpc.NewClient(node, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return err
 	}
 	defer connection.Close()
 	// A frozen node accepts the connection and never completes the handshake.
-	timeout := time.AfterFunc(max(w.patience(), 2*time.Second), func() { connection.Close() })
+	timeout := time.AfterFunc(max(w.switchTimeout(), 2*time.Second), func() { connection.Close() })
 	stream, err := mesh.NewExternalWorkerServiceClient(connection).Work(context.Background())
 	timeout.Stop()
 	if err != nil {
 		return err
 	}
 	w.send = func(message *mesh.WorkRequest) { _ = stream.Send(message) } // Recv returns the error
-	w.isWelcome = false
+	w.isWelcomed = false
 	w.hello.Attachment++
 	w.hello.Held = nil
-	for id, one := range w.held {
-		w.hello.Held = append(w.hello.Held, &mesh.HeldAttempt{TaskId: id, Fence: one.task.Fence})
+	for id, a := range w.held {
+		w.hello.Held = append(w.hello.Held, &mesh.HeldAttempt{TaskId: id, Fence: a.task.Fence})
 	}
 	w.send(&mesh.WorkRequest{Kind: &mesh.WorkRequest_Hello{Hello: w.hello}})
 
-	messages, broken := make(chan *mesh.WorkResponse), make(chan error, 1)
+	messages, recvErr := make(chan *mesh.WorkResponse), make(chan error, 1)
 	go func() {
 		for {
 			message, err := stream.Recv()
 			if err != nil {
-				broken <- err
+				recvErr <- err
 				return
 			}
 			select {
@@ -146,34 +147,34 @@ func (w *worker) stayAt(node string) error {
 			}
 		}
 	}()
-	beat, beatAt, silence := time.NewTicker(w.keepaliveInterval()), time.Now(), time.Duration(0)
-	defer beat.Stop()
+	ticker, lastTick, silence := time.NewTicker(w.keepaliveInterval()), time.Now(), time.Duration(0)
+	defer ticker.Stop()
 	for {
 		select {
 		case message := <-messages:
 			w.receive(message)
 			if message.GetWelcome() != nil {
-				beat.Reset(w.keepaliveInterval())
+				ticker.Reset(w.keepaliveInterval())
 			}
 			if message.GetWelcome() != nil || message.GetLease() != nil {
 				silence = 0
 			}
-		case end := <-w.ended:
-			w.finished(end)
-		case <-beat.C:
+		case out := <-w.outcomes:
+			w.finish(out)
+		case <-ticker.C:
 			silence += w.keepaliveInterval()
-			if time.Since(beatAt) > 2*w.keepaliveInterval() {
+			if time.Since(lastTick) > 2*w.keepaliveInterval() {
 				silence = 0 // this process stalled, so the silence is not the node's fault
 			}
-			beatAt = time.Now()
-			if silence >= w.patience() {
-				w.slowest = silence / 2 // double the timeout, in case every node is slow
-				return errors.New("it brings no lease")
+			lastTick = time.Now()
+			if silence >= w.switchTimeout() {
+				w.slowestRTT = silence / 2 // double the timeout, in case every node is slow
+				return errors.New("the node granted no lease in time")
 			}
-			if w.isWelcome {
+			if w.isWelcomed {
 				w.keepalive()
 			}
-		case err := <-broken:
+		case err := <-recvErr:
 			return err
 		}
 	}
@@ -183,18 +184,18 @@ func (w *worker) keepaliveInterval() time.Duration {
 	return min(w.shortLease/4, 250*time.Millisecond)
 }
 
-// patience is how long to wait for a lease before switching nodes. A switch takes several round trips, so switching
-// too early on a busy machine would lose the lease.
-func (w *worker) patience() time.Duration {
-	return min(max(w.shortLease/2, 4*w.slowest), 5*time.Second)
+// switchTimeout is how long to wait for a lease before switching nodes. A switch takes several round trips, so
+// switching too early on a busy machine would lose the lease.
+func (w *worker) switchTimeout() time.Duration {
+	return min(max(w.shortLease/2, 4*w.slowestRTT), 5*time.Second)
 }
 
 func (w *worker) receive(message *mesh.WorkResponse) {
 	switch kind := message.Kind.(type) {
 	case *mesh.WorkResponse_Welcome:
-		w.welcomed(kind.Welcome)
+		w.handleWelcome(kind.Welcome)
 	case *mesh.WorkResponse_Lease:
-		w.leased(kind.Lease)
+		w.handleLease(kind.Lease)
 	case *mesh.WorkResponse_Assignments:
 		for _, task := range kind.Assignments.Tasks {
 			w.hello.SeenIndex = max(w.hello.SeenIndex, task.Fence)
@@ -202,23 +203,23 @@ func (w *worker) receive(message *mesh.WorkResponse) {
 		}
 	case *mesh.WorkResponse_Endings:
 		w.hello.SeenIndex = max(w.hello.SeenIndex, kind.Endings.Index)
-		for _, end := range kind.Endings.Attempts {
-			if one := w.held[end.TaskId]; one != nil && one.task.Fence == end.Fence {
-				one.stop()
-				delete(w.held, end.TaskId) // a report on it is durable (rule 3)
+		for _, ended := range kind.Endings.Attempts {
+			if a := w.held[ended.TaskId]; a != nil && a.task.Fence == ended.Fence {
+				a.stop()
+				delete(w.held, ended.TaskId) // its report is durable (rule 3)
 			}
 		}
 	}
 }
 
-func (w *worker) welcomed(welcome *mesh.WorkerWelcome) {
+func (w *worker) handleWelcome(welcome *mesh.WorkerWelcome) {
 	if welcome.MeshId != w.hello.MeshId {
-		w.hello.MeshId, w.hello.SeenIndex, w.doubted = welcome.MeshId, 0, 0
+		w.hello.MeshId, w.hello.SeenIndex, w.staleThrough = welcome.MeshId, 0, 0
 	}
 	if w.hello.GetLongLeaseMs() == 0 {
 		w.hello.LongLeaseMs = proto.Uint32(welcome.GetLongLeaseMs())
 	}
-	w.isWelcome = true
+	w.isWelcomed = true
 	// The node lists itself first, possibly under a name that this worker cannot reach.
 	w.nodes = slices.Concat(w.nodes[:1], welcome.Nodes[1:])
 	w.shortLease = time.Duration(welcome.LeaseMs) * time.Millisecond
@@ -239,14 +240,15 @@ func (w *worker) keepalive() {
 	}})
 }
 
-// leased counts from when the keepalive was sent: the leader counts from when it answered, which is later.
-func (w *worker) leased(grant *mesh.LeaseGrant) {
+// handleLease measures the lease from when the keepalive was sent. The leader measures from its response, which is
+// later, so the lease expires here first.
+func (w *worker) handleLease(grant *mesh.LeaseGrant) {
 	if sentAt, isKnown := w.sentAt[grant.Sequence]; isKnown {
 		if isNew := w.lease.renew(sentAt, time.Duration(grant.LeaseMs)*time.Millisecond); isNew {
-			w.doubted = max(w.doubted, grant.Index)
+			w.staleThrough = max(w.staleThrough, grant.Index)
 			log.Print("takes tasks")
 		}
-		w.slowest = max(time.Since(sentAt), w.slowest*9/10)
+		w.slowestRTT = max(time.Since(sentAt), w.slowestRTT*9/10)
 	}
 	for sequence := range w.sentAt {
 		if sequence <= grant.Sequence {
@@ -258,45 +260,45 @@ func (w *worker) leased(grant *mesh.LeaseGrant) {
 
 func (w *worker) start(task *mesh.TaskToRun) {
 	ctx, stop := context.WithCancel(w.lease.context())
-	one := &attempt{task: task, started: time.Now(), stop: stop}
-	w.held[task.TaskId] = one
-	if ctx.Err() != nil || task.Fence <= w.doubted {
-		w.finished(ending{one, nil, errExpired, errExpired})
+	a := &attempt{task: task, started: time.Now(), stop: stop}
+	w.held[task.TaskId] = a
+	if ctx.Err() != nil || task.Fence <= w.staleThrough {
+		w.finish(outcome{a, nil, errExpired, errExpired})
 		return
 	}
 	go func() {
 		result, err := handlers[task.Type](ctx, task.Data)
-		w.ended <- ending{one, result, err, context.Cause(ctx)}
+		w.outcomes <- outcome{a, result, err, context.Cause(ctx)}
 	}()
 }
 
-// finished needs no lease: the mesh accepts a result unless it has released the attempt (rule 1).
-func (w *worker) finished(end ending) {
-	end.stop()
-	report := &mesh.TaskReport{TaskId: end.task.TaskId, Fence: end.task.Fence}
-	report.StartedAtMs, report.FinishedAtMs = end.started.UnixMilli(), time.Now().UnixMilli()
-	text, err := json.Marshal(end.result)
-	if err = errors.Join(end.err, err); err == nil {
+// finish needs no lease: the mesh accepts a result unless it has released the attempt (rule 1).
+func (w *worker) finish(out outcome) {
+	out.stop()
+	report := &mesh.TaskReport{TaskId: out.task.TaskId, Fence: out.task.Fence}
+	report.StartedAtMs, report.FinishedAtMs = out.started.UnixMilli(), time.Now().UnixMilli()
+	text, err := json.Marshal(out.result)
+	if err = errors.Join(out.err, err); err == nil {
 		report.Outcome = &mesh.TaskReport_Result{Result: string(text)}
-	} else if end.aborted != nil {
-		report.Outcome = &mesh.TaskReport_HandedBack{HandedBack: end.aborted.Error()}
+	} else if out.aborted != nil {
+		report.Outcome = &mesh.TaskReport_HandedBack{HandedBack: out.aborted.Error()}
 	} else {
 		failure := &mesh.TaskFailure{Error: &mesh.TaskError{Name: "Error", Message: err.Error()}, Retryable: true}
 		report.Outcome = &mesh.TaskReport_Failure{Failure: failure}
 	}
-	end.report = report
+	out.report = report
 	w.report()
 }
 
 // report sends the outcomes that are not in the log yet. The mesh ignores duplicates.
 func (w *worker) report() {
 	reports := []*mesh.TaskReport{}
-	for _, one := range w.held {
-		if one.report != nil {
-			reports = append(reports, one.report)
+	for _, a := range w.held {
+		if a.report != nil {
+			reports = append(reports, a.report)
 		}
 	}
-	if len(reports) > 0 && w.isWelcome {
+	if len(reports) > 0 && w.isWelcomed {
 		w.send(&mesh.WorkRequest{Kind: &mesh.WorkRequest_Reports{Reports: &mesh.TaskReports{Reports: reports}}})
 	}
 }

@@ -123,12 +123,12 @@ func (p *presence) hold(slot int, node string) (isEstablished bool) {
 		response, err := stream.Recv()
 		if err != nil {
 			ping.Stop()
-			p.ended(slot, isEstablished && err != io.EOF && ctx.Err() == nil)
+			p.recordClose(slot, isEstablished && err != io.EOF && ctx.Err() == nil)
 			return isEstablished
 		}
 		<-sent // if it failed, the next Recv returns the reason
 		if response.Vouches {
-			p.vouched(slot, sentAt)
+			p.extendCover(slot, sentAt)
 		}
 		if isEstablished {
 			delay = pingInterval
@@ -141,13 +141,13 @@ func (p *presence) hold(slot int, node string) (isEstablished bool) {
 	}
 }
 
-func (p *presence) vouched(slot int, sentAt time.Time) {
+func (p *presence) extendCover(slot int, sentAt time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.coveredUntil[slot] = sentAt.Add(coverTime)
 }
 
-func (p *presence) ended(slot int, isAbrupt bool) {
+func (p *presence) recordClose(slot int, isAbrupt bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()

@@ -2,8 +2,8 @@ package main
 
 import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-// scaledObject is what the manifests use of KEDA's type (https://keda.sh/docs/latest/reference/scaledobject-spec/): the
-// module that has the whole of it brings a controller along.
+// scaledObject declares the fields of KEDA's ScaledObject that the manifests use
+// (https://keda.sh/docs/latest/reference/scaledobject-spec/). Importing KEDA's own type would pull in its controller.
 type scaledObject struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -20,7 +20,7 @@ type scaledObject struct {
 	} `json:"spec"`
 }
 
-// prometheusTrigger has texts alone, as KEDA reads them (https://keda.sh/docs/latest/scalers/prometheus/).
+// prometheusTrigger has only string fields, as KEDA requires (https://keda.sh/docs/latest/scalers/prometheus/).
 type prometheusTrigger struct {
 	ServerAddress    string `json:"serverAddress"`
 	Query            string `json:"query"`

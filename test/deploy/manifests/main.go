@@ -1,8 +1,8 @@
-// Manifests reads what deploy/ has for containers as their own tools do, refuses every field that they do not know,
-// and prints what comes out as JSON.
+// Command manifests loads the Kubernetes or Compose files with the libraries of those tools, rejects unknown fields,
+// and prints the result as JSON.
 //
-//	manifests kubernetes FOLDER   builds it with Kustomize and decodes each object as its type
-//	manifests compose FILE...     loads them with every profile, each laid over those before it
+//	manifests kubernetes FOLDER   builds the folder with Kustomize and decodes each object into its API type
+//	manifests compose FILE...     merges the files in order, with every profile enabled
 package main
 
 import (
@@ -21,8 +21,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// types has an empty object of every type that the manifests use.
-var types = map[string]func() any{
+// constructors creates an empty object for each API type that the manifests use.
+var constructors = map[string]func() any{
 	"v1/ConfigMap":                       func() any { return &corev1.ConfigMap{} },
 	"v1/Namespace":                       func() any { return &corev1.Namespace{} },
 	"v1/Secret":                          func() any { return &corev1.Secret{} },
@@ -40,7 +40,7 @@ func main() {
 	}
 	read := map[string]func([]string) (any, error){"kubernetes": kubernetes, "compose": compose}[os.Args[1]]
 	if read == nil {
-		fail(fmt.Errorf("there is no %s", os.Args[1]))
+		fail(fmt.Errorf("unknown command: %s", os.Args[1]))
 	}
 	result, err := read(os.Args[2:])
 	if err != nil {
@@ -59,15 +59,15 @@ func kubernetes(folders []string) (any, error) {
 	objects := []any{}
 	for _, resource := range built.Resources() {
 		name := resource.GetApiVersion() + "/" + resource.GetKind()
-		empty, known := types[name]
+		newObject, known := constructors[name]
 		if !known {
-			return nil, fmt.Errorf("%s is no type that is known here", name)
+			return nil, fmt.Errorf("unknown API type: %s", name)
 		}
 		text, err := resource.AsYAML()
 		if err != nil {
 			return nil, err
 		}
-		object := empty()
+		object := newObject()
 		if err := yaml.UnmarshalStrict(text, object); err != nil {
 			return nil, fmt.Errorf("%s %s: %w", name, resource.GetName(), err)
 		}
