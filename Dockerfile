@@ -17,7 +17,7 @@ COPY . .
 RUN sh deploy/release.sh /app
 
 FROM node:${NODE}
-# As PID 1, it forwards signals even during startup and reaps orphaned processes.
+# As PID 1, tini forwards signals even during startup and reaps orphaned processes.
 RUN apt-get update \
   && apt-get install -y --no-install-recommends tini \
   && rm -rf /var/lib/apt/lists/*

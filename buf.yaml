@@ -4,7 +4,7 @@ modules:
 lint:
   use:
     - STANDARD
-  # Of the gRPC project, kept as it is there.
+  # These files come from the gRPC project and keep its style.
   ignore:
     - proto/grpc
 breaking:

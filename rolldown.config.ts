@@ -1,5 +1,5 @@
-// How what runs is built: the modules of src and of the packages that they use, joined into few files below
-// dist, since a process of a node would otherwise spend more than a second looking for a thousand of them.
+// Bundles src and its dependencies into a few files in dist. Without bundling, a node would spend more than a
+// second at startup resolving a thousand modules.
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { defineConfig, type Plugin } from "rolldown";
@@ -7,7 +7,7 @@ import { defineConfig, type Plugin } from "rolldown";
 const root = fileURLToPath(new URL(".", import.meta.url));
 const src = path.join(root, "src");
 
-/** What is started or imported from outside, by its path below src; each is found at the same path below dist. */
+/** Modules that are started or imported by path, relative to src. Each has the same path in dist. */
 const ENTRIES = [
   "cli/child",
   "cli/main",
@@ -24,38 +24,40 @@ const ENTRIES = [
   "worker/threads/thread",
 ];
 
-const APART = [
-  // What an application's code uses besides must be the same module: spans nest by it.
+const EXTERNAL = [
+  // Spans nest correctly only if taskmesh and the application share one instance of this module.
   /^@opentelemetry\/api/,
-  // These start threads from files of their own, or are not JavaScript.
+  // These start threads from their own files, or contain native or WebAssembly code.
   ...["@swc/wasm-typescript", "fs-native-extensions", "pino", "pino-pretty"],
   // Optional: only `taskmesh outbox` loads it.
   "pg",
 ];
 
 const MODULE_URL = /import\.meta\.url/g;
-const FOLDER = /\b__dirname\b/g;
-const MARKED = /"at:([^"]+)"/g;
+const DIRNAME = /\b__dirname\b/g;
+const PATH_PLACEHOLDER = /"at:([^"]+)"/g;
 
-/** Lets each module see the place that it would have if it were not joined with others. */
-function placesKept(): Plugin {
+/** Rewrites `import.meta.url` and `__dirname` to the values that they would have without bundling. */
+function preserveModulePaths(): Plugin {
   return {
-    name: "places-kept",
+    name: "preserve-module-paths",
     transform(code, id) {
       const file = path.relative(root, id.replace(/^\0/, ""));
       if (file.startsWith("src") && MODULE_URL.test(code)) {
         const built = file.replace(/^src/, "dist").replace(/\.ts$/, ".js");
         return code.replace(MODULE_URL, `new URL("at:${built}", import.meta.url).href`);
       }
-      // Packages that read files beside their own.
-      const [, name, below] = /node_modules\/((?:@[^/]+\/)?[^/]+)\/(.*)$/.exec(file) ?? [];
-      if (name === undefined || below === undefined || !FOLDER.test(code)) return undefined;
-      const folder = `require("node:path").join(require("node:path").dirname(require.resolve("${name}/package.json")), "${path.dirname(below)}")`;
-      return code.replace(FOLDER, folder);
+      // Some packages read files relative to their own directory.
+      const [, name, subpath] = /node_modules\/((?:@[^/]+\/)?[^/]+)\/(.*)$/.exec(file) ?? [];
+      if (name === undefined || subpath === undefined || !DIRNAME.test(code)) return undefined;
+      const folder = `require("node:path").join(require("node:path").dirname(require.resolve("${name}/package.json")), "${path.dirname(subpath)}")`;
+      return code.replace(DIRNAME, folder);
     },
     renderChunk(code, chunk) {
       const from = path.dirname(path.join("dist", chunk.fileName));
-      return code.replace(MARKED, (_, file: string) => JSON.stringify(path.relative(from, file)));
+      return code.replace(PATH_PLACEHOLDER, (_, file: string) =>
+        JSON.stringify(path.relative(from, file)),
+      );
     },
   };
 }
@@ -65,9 +67,9 @@ export default defineConfig({
   platform: "node",
   // Its default entry is UMD, whose require calls a bundler cannot follow.
   resolve: { alias: { "jsonc-parser": "jsonc-parser/lib/esm/main.js" } },
-  external: APART,
-  plugins: [placesKept()],
-  // As they are in the source, for those who read a stack.
+  external: EXTERNAL,
+  plugins: [preserveModulePaths()],
+  // Keeps constants as they are in the source, for anyone who follows a stack trace.
   optimization: { inlineConst: false },
   output: {
     dir: path.join(root, "dist"),

@@ -1,5 +1,5 @@
-// How the dashboard is built: src/dashboard into dist/dashboard, which the gateway serves. What is text is
-// compressed here, once, and not at each request.
+// Builds src/dashboard into dist/dashboard, which the gateway serves. Files are compressed at build time instead
+// of on each request.
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -10,10 +10,10 @@ import { defineConfig, type Plugin } from "vite";
 const root = fileURLToPath(new URL("src/dashboard", import.meta.url));
 const outDir = fileURLToPath(new URL("dist/dashboard", import.meta.url));
 
-/** Lays a `.br` and a `.gz` beside each file. */
-function compressed(): Plugin {
+/** Writes a `.br` and a `.gz` copy of each output file. */
+function precompress(): Plugin {
   return {
-    name: "compressed",
+    name: "precompress",
     apply: "build",
     closeBundle() {
       for (const entry of readdirSync(outDir, { recursive: true, withFileTypes: true })) {
@@ -32,7 +32,7 @@ function compressed(): Plugin {
 
 const markdown = new Marked({
   renderer: {
-    // The page has the concepts; what is elsewhere in the docs is named and not linked.
+    // The dashboard includes only the concept pages, so other links become plain text.
     link({ href, tokens }) {
       const text = this.parser.parseInline(tokens);
       const [, concept] = /^([\w-]+)\.md$/.exec(href) ?? [];
@@ -41,7 +41,7 @@ const markdown = new Marked({
   },
 });
 
-/** Makes HTML of the pages of docs/concepts, so that browsers need not. */
+/** Renders the pages in docs/concepts to HTML, so that the browser needs no Markdown parser. */
 function markdownPages(): Plugin {
   return {
     name: "markdown-pages",
@@ -55,19 +55,19 @@ function markdownPages(): Plugin {
 
 export default defineConfig({
   root,
-  // The gateway may stand behind a proxy, below a path of its own.
+  // Relative URLs, because a proxy may serve the gateway under a path prefix.
   base: "./",
   cacheDir: fileURLToPath(new URL("node_modules/.vite", import.meta.url)),
-  plugins: [markdownPages(), compressed()],
+  plugins: [markdownPages(), precompress()],
   build: {
     outDir,
     emptyOutDir: true,
     rolldownOptions: {
       input: ["index.html", "reference.html"].map((page) => path.join(root, page)),
     },
-    // The first browsers with `light-dark()`: the page is drawn for both themes.
+    // The oldest browsers that support `light-dark()`, which the themes use.
     target: ["chrome123", "firefox128", "safari17.5"],
-    // The policy that the page is served under takes no address but its own, `data:` neither.
+    // The Content Security Policy allows only same-origin URLs, so assets cannot be inlined as `data:` URLs.
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
   },

@@ -1,5 +1,5 @@
-# Alerting rules. docs/operations/monitoring.md explains the metrics. To test the rules, run: promtool test rules
-# taskmesh.test.yml
+# Alerting rules. docs/operations/monitoring.md explains the metrics.
+# To test the rules, run: promtool test rules taskmesh.test.yml
 groups:
   - name: taskmesh
     rules:

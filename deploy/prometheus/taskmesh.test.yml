@@ -5,7 +5,7 @@ rule_files:
 evaluation_interval: 1m
 
 tests:
-  - name: no leader for a minute, as every node sees it
+  - name: no node has had a leader for a minute
     interval: 1m
     input_series:
       - { series: 'taskmesh_raft_has_leader{job="a", instance="n1"}', values: "1 0 0 0 0" }
@@ -55,7 +55,7 @@ tests:
               summary: Leadership has changed 4 times in 15 minutes
               description: Look for slow disks (fsync), slow links (round trip) and event loops that stall.
 
-  - name: the disk takes a second for a sync
+  - name: a disk sync takes a second
     interval: 1m
     input_series:
       - {
@@ -83,7 +83,7 @@ tests:
         eval_time: 8m
         exp_samples: [{ labels: '{instance="n1"}', value: 1 }]
 
-  - name: a peer is far away
+  - name: a peer has a slow round trip
     interval: 1m
     input_series:
       - {
@@ -111,7 +111,7 @@ tests:
         eval_time: 8m
         exp_samples: [{ labels: '{peer="n2"}', value: 1 }]
 
-  - name: Redis is behind the log, or away
+  - name: Redis is behind the log or disconnected
     interval: 1m
     input_series:
       - {
@@ -132,7 +132,7 @@ tests:
         eval_time: 4m
         exp_samples: []
 
-  - name: a task has waited for too long, and one of a type that nobody handles
+  - name: a task has waited too long, and a task type has no handler
     interval: 1m
     input_series:
       - { series: 'taskmesh_oldest_waiting_seconds{job="a", queue="mail"}', values: "0+60x10" }
@@ -157,7 +157,7 @@ tests:
               summary: Queue mail has tasks of a type that no node handles
               description: These tasks wait until a worker or node that handles the type starts.
 
-  - name: dead letters grow, whoever counts them
+  - name: dead letters grow on any node
     interval: 1m
     input_series:
       - {
@@ -180,7 +180,7 @@ tests:
         eval_time: 44m
         exp_samples: []
 
-  - name: a disk that loses a tenth in ten minutes is full within 4 hours
+  - name: a disk that loses 10% of its free space in ten minutes will be full within 4 hours
     interval: 1m
     input_series:
       - { series: 'taskmesh_data_free_bytes{job="a", instance="n1"}', values: "100000-1000x30" }
@@ -206,7 +206,7 @@ tests:
         eval_time: 2h
         exp_samples: [{ labels: '{instance="n1"}', value: 1 }]
 
-  - name: the event loop stalls again and again, not once
+  - name: the event loop stalls repeatedly, not just once
     interval: 1m
     input_series:
       - {

@@ -6,11 +6,11 @@
       maxSkew: 1
       minDomains: 3
       whenUnsatisfiable: DoNotSchedule
-      labelSelector: &ours
+      labelSelector: &selector
         matchLabels: { app.kubernetes.io/part-of: taskmesh }
-      matchLabelKeys: &kind [app.kubernetes.io/name]
+      matchLabelKeys: &labelKeys [app.kubernetes.io/name]
     - topologyKey: topology.kubernetes.io/zone
       maxSkew: 1
       whenUnsatisfiable: ScheduleAnyway
-      labelSelector: *ours
-      matchLabelKeys: *kind
+      labelSelector: *selector
+      matchLabelKeys: *labelKeys

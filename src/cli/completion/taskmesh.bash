@@ -1,13 +1,13 @@
-# bash completion for taskmesh: asks the program itself, so that it knows what its version has.
+# bash completion for taskmesh: queries the program, so the candidates match the installed version.
 _taskmesh() {
-  local line=${COMP_LINE:0:COMP_POINT} words=() current kept value rest flag
+  local line=${COMP_LINE:0:COMP_POINT} words=() current prefix value rest flag
   COMPREPLY=()
-  # Nothing that was typed is run: words are handed on as they stand there.
+  # The typed words are passed on verbatim and never evaluated.
   read -ra words <<< "$line"
   [[ $line == *[[:space:]] ]] && words+=("")
   current=${words[${#words[@]} - 1]}
-  # To bash a word begins anew behind these signs, and only that part of it is replaced.
-  kept=${current%"${current##*[=:]}"}
+  # Bash splits words at = and :, and replaces only the last part.
+  prefix=${current%"${current##*[=:]}"}
   while IFS=$'\t' read -r value rest; do
     case $value in
       :files | :folders)
@@ -16,11 +16,11 @@ _taskmesh() {
         compopt -o filenames 2> /dev/null
         while read -r value; do
           COMPREPLY+=("$value")
-        done < <(compgen "$flag" -- "${current#"$kept"}")
+        done < <(compgen "$flag" -- "${current#"$prefix"}")
         ;;
       ?*)
-        value=${value#"$kept"}
-        # A name is no command, whatever is in it.
+        value=${value#"$prefix"}
+        # Quote special characters, so that the shell never runs a name as a command.
         [[ $value == *[^[:alnum:]_.:/@%+=,[\]-]* ]] && printf -v value %q "$value"
         COMPREPLY+=("$value")
         ;;

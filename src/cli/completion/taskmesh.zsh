@@ -1,13 +1,13 @@
 #compdef taskmesh
-# zsh completion for taskmesh: asks the program itself, so that it knows what its version has.
+# zsh completion for taskmesh: queries the program, so the candidates match the installed version.
 _taskmesh() {
-  local answer value description
-  local -a answers found
-  # Nothing that was typed is run: words are handed on without their quotes.
-  answers=("${(@f)$(taskmesh completion answer -- "${(@Q)words[2,CURRENT]}" 2> /dev/null)}")
-  for answer in $answers; do
-    value=${answer%%$'\t'*}
-    description=${answer#*$'\t'}
+  local candidate value description
+  local -a candidates found
+  # The typed words are passed on unquoted and never evaluated.
+  candidates=("${(@f)$(taskmesh completion answer -- "${(@Q)words[2,CURRENT]}" 2> /dev/null)}")
+  for candidate in $candidates; do
+    value=${candidate%%$'\t'*}
+    description=${candidate#*$'\t'}
     case $value in
       :files)
         compset -P '-*='
@@ -25,7 +25,7 @@ _taskmesh() {
   _describe taskmesh found
 }
 
-# In a folder of $fpath this file is the function; sourced, it has to be made known.
+# When autoloaded from $fpath, this file is the completion function. When sourced, it registers the function.
 if [[ ${funcstack[1]} == _taskmesh ]]; then
   _taskmesh "$@"
 else
