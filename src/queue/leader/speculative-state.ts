@@ -11,12 +11,7 @@ import type { PendingSet } from "../pending/pending-set.js";
 import { dependsOnOthers } from "../state/definition-rules.js";
 import type { OperationTable } from "../state/operation-table.js";
 import { taskSequence } from "../state/committed-entry.js";
-import {
-  endedByCancel,
-  endedByDeadline,
-  endedByReport,
-  isOverdue,
-} from "../state/assignment-rules.js";
+import { endedByCancel, endedByReport, isOverdue } from "../state/assignment-rules.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { keyOf } from "../task/backlog-query.js";
@@ -48,10 +43,12 @@ export class SpeculativeState {
    * unapplied bytes.
    */
   readonly #claimed = new Map<string, number>();
+  /** The deadlines of the tasks in `#claimed` that have one. */
+  readonly #claimedDeadlines = new Map<string, number>();
   /** Proposed operations that Redis has not applied yet. Bounded by Admission. */
   readonly #operating = new Map<string, { readonly untilMs: number; readonly index: number }>();
   /** Proposed cancellations that Redis has not applied yet. Bounded by the operations. */
-  readonly #cancelling = new Map<string, number>();
+  readonly #cancelling = new Map<string, { readonly index: number; isRetried?: true }>();
   /** Proposed edits, until Redis reports the edited tasks. Bounded by the operations. */
   readonly #editing = new Map<string, number>();
   /** Index of the promotion that Redis has not applied yet. */
@@ -103,13 +100,14 @@ export class SpeculativeState {
 
   /** Whether the last action of the entry at `index` on this task is to cancel it. */
   isCancelledBy(id: string, index: number): boolean {
-    return this.#cancelling.get(id) === index;
+    const cancellation = this.#cancelling.get(id);
+    return cancellation?.index === index && cancellation.isRetried !== true;
   }
 
   /** Whether the task is running, or an entry after `index` assigns, cancels or edits it. */
   isTakenSince(id: string, index: number): boolean {
     const claimedAt = this.#claimed.get(id) ?? 0;
-    const cancelledAt = this.#cancelling.get(id) ?? 0;
+    const cancelledAt = this.#cancelling.get(id)?.index ?? 0;
     const editedAt = this.#editing.get(id) ?? 0;
     return (
       Math.max(claimedAt, cancelledAt, editedAt) > index || this.#parts.table.get(id) !== undefined
@@ -179,9 +177,11 @@ export class SpeculativeState {
     overdue: readonly string[],
     index: number,
   ): void {
-    for (const id of overdue) this.#cancelling.set(id, index);
+    for (const id of overdue) this.#cancelling.set(id, { index });
     for (const { assignments } of assigns) {
-      for (const { taskId } of assignments) {
+      for (const { taskId, deadlineAtMs } of assignments) {
+        if (deadlineAtMs > 0) this.#claimedDeadlines.set(taskId, deadlineAtMs);
+        else this.#claimedDeadlines.delete(taskId);
         this.#claimed.delete(taskId);
         this.#claimed.set(taskId, index);
       }
@@ -199,11 +199,10 @@ export class SpeculativeState {
         case "cancelled":
         case "overdue":
           // The assignment may have been in flight when the end was proposed, so its slot was not freed then.
-          if (change.running !== undefined && !this.#ending.has(change.taskId)) {
+          if (change.running !== undefined && !this.#ending.delete(change.taskId)) {
             this.#parts.holds?.begin(change.running);
             this.#freeSlot(change.running);
           }
-          this.#ending.delete(change.taskId);
           break;
         case "submitted":
         case "assigned":
@@ -223,12 +222,13 @@ export class SpeculativeState {
     for (const [id, at] of this.#claimed) {
       if (at > index) break;
       this.#claimed.delete(id);
+      this.#claimedDeadlines.delete(id);
     }
     for (const [id, one] of this.#operating) {
       if (one.index > index) break;
       this.#operating.delete(id);
     }
-    for (const [id, at] of this.#cancelling) if (at <= index) this.#cancelling.delete(id);
+    for (const [id, one] of this.#cancelling) if (one.index <= index) this.#cancelling.delete(id);
     for (const [id, at] of this.#editing) if (at <= index) this.#editing.delete(id);
     if (this.#promotionIndex === undefined || this.#promotionIndex > index) return false;
     this.#promotionIndex = undefined;
@@ -241,7 +241,7 @@ export class SpeculativeState {
     if (running === undefined) return;
     const { taskId, fence, reason, runAtMs } = release;
     // A cancellation in flight ends this attempt first, which makes the release a no-op.
-    const cancelledAt = this.#cancelling.get(taskId) ?? 0;
+    const cancelledAt = this.#cancelling.get(taskId)?.index ?? 0;
     if (cancelledAt > fence && cancelledAt < index) return;
     if (runAtMs > atMs) promotions.expect(runAtMs);
     else pending.add(pendingFromRelease(running, reason), index);
@@ -260,9 +260,11 @@ export class SpeculativeState {
         pending.remove(id);
       }
     } else if (kind?.$case === "retry") {
-      // A retry can undo a cancellation in the same entry. Redis reports the result.
+      // A retry can follow a cancellation in the same entry. The cancellation still ends the running attempt,
+      // and Redis reports the retried task.
       for (const id of kind.value.taskIds) {
-        if (this.#cancelling.get(id) === index) this.#cancelling.delete(id);
+        const cancellation = this.#cancelling.get(id);
+        if (cancellation?.index === index) cancellation.isRetried = true;
       }
     } else if (kind?.$case === "configureQueue") {
       // Assignments come last in an entry, so the new settings already apply to this one.
@@ -290,22 +292,26 @@ export class SpeculativeState {
       holds?.begin(running);
       this.#end(running);
     }
-    this.#cancelling.set(id, index);
+    this.#cancelling.set(id, { index });
     // This same entry may submit or release the task, and the cancellation applies after that.
     pending.remove(id);
   }
 
   /** Skips a task whose deadline has been lifted in the meantime. */
   #applyOverdue(id: string, index: number, atMs: number): void {
+    const deadlineAtMs = this.#deadlineOf(id);
+    if (deadlineAtMs !== undefined && !isOverdue({ deadlineAtMs }, atMs)) return;
+    this.#cancelling.set(id, { index });
+    this.#parts.pending.remove(id);
+  }
+
+  /** 0 if the task has no deadline, and undefined if only Redis knows. */
+  #deadlineOf(id: string): number | undefined {
     const { table, pending } = this.#parts;
-    if (table.get(id) !== undefined) {
-      if (endedByDeadline(table, id, atMs) === undefined) return;
-    } else {
-      const waiting = pending.get(id);
-      if (waiting !== undefined && !isOverdue(waiting, atMs)) return;
-    }
-    this.#cancelling.set(id, index);
-    pending.remove(id);
+    const task = table.get(id)?.assignment ?? pending.get(id);
+    if (task !== undefined) return task.deadlineAtMs;
+    if (!this.#claimed.has(id) || this.#editing.has(id)) return undefined;
+    return this.#claimedDeadlines.get(id) ?? 0;
   }
 
   /** Returns false if there is no attempt to end, or its end is already proposed. */

@@ -4,7 +4,8 @@
 import { FairShare, type QueueGate } from "../controls/queue-gates.js";
 import { keyOf } from "../task/backlog-query.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
-import { isOverdue, type PendingTask } from "../task/pending-task.js";
+import { isOverdue } from "../state/assignment-rules.js";
+import type { PendingTask } from "../task/pending-task.js";
 import type { Flow } from "./flow.js";
 import { MinHeap } from "./min-heap.js";
 import type { Line } from "./line.js";

@@ -93,13 +93,6 @@ export function pendingFromRelease(
   };
 }
 
-export function isOverdue(
-  { deadlineAtMs }: { readonly deadlineAtMs: number },
-  nowMs: number,
-): boolean {
-  return deadlineAtMs > 0 && deadlineAtMs <= nowMs;
-}
-
 function requireBackoff(id: string, backoff: Backoff | undefined): Backoff {
   if (backoff === undefined) throw new Error(`task ${id} has no backoff: it was never resolved`);
   return backoff;

@@ -16,7 +16,6 @@ import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import type { ApplyOutcome } from "../../../src/queue/redis/apply/apply-outcome.js";
 import { decodeRunState, type RunState } from "../../../src/queue/redis/records/run-state.js";
-import { isOverdue } from "../../../src/queue/state/assignment-rules.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
 import type { CommittedEntry } from "../../../src/queue/state/committed-entry.js";
 import { stepsOf } from "../../../src/queue/state/operation-steps.js";
@@ -142,8 +141,6 @@ class Harness {
   async run(next: Step): Promise<void> {
     this.#nowMs += next.elapsedMs;
     const operations = next.operations.flatMap((one) => this.#operation(one));
-    const isAlone = this.#isMispredicted(operations, next.overdue);
-    if (isAlone) this.#commitUntil(0);
     const finishes: Finish[] = [];
     const releases: Release[] = [];
     const rejected: Kind[] = [];
@@ -175,23 +172,8 @@ class Harness {
 
     const running = next.reassigned.filter((id) => this.#latest.table.get(id) !== undefined);
     if (running.length > 0) await this.#append([assign(running, { nodeId: "other" })]);
-    this.#commitUntil(isAlone ? 0 : next.inFlight);
+    this.#commitUntil(next.inFlight);
     await this.#compare();
-  }
-
-  /**
-   * The speculative state is known to mispredict two kinds of entry while others are in flight, so they run
-   * alone: one that cancels and then retries a task, and an Overdue for an attempt that is not overdue.
-   */
-  #isMispredicted(operations: readonly OperateCommand[], overdueIds: readonly string[]): boolean {
-    const [first, second] = operations.map(({ command }) => command?.kind);
-    if (first?.$case === "cancel" && second?.$case === "retry") {
-      if (first.value.taskIds[0] === second.value.taskIds[0]) return true;
-    }
-    return overdueIds.some((id) => {
-      const running = this.#latest.table.get(id);
-      return running !== undefined && !isOverdue(running.assignment, this.#nowMs);
-    });
   }
 
   #report({ taskId: id, kind, age }: ValueOf<typeof report>): Finish | Release {
@@ -305,6 +287,26 @@ class Harness {
 let redis: Redis;
 withFreshRedis((client) => (redis = client));
 
+const ASSIGN: Step = {
+  elapsedMs: 0,
+  reports: [],
+  operations: [],
+  overdue: [],
+  assigns: true,
+  reassigned: [],
+  inFlight: 1,
+};
+const CANCEL_AND_RETRY: Step["operations"] = [
+  { taskId: "a", kind: "cancel" },
+  { taskId: "a", kind: "retry" },
+];
+const LAPSE: Step = { ...ASSIGN, reports: [{ taskId: "a", kind: "lapsed", age: 0 }], inFlight: 0 };
+/** Rare sequences, in which an entry overtakes an assignment that is still in flight. */
+const EXAMPLES: Step[][] = [
+  [ASSIGN, { ...ASSIGN, operations: CANCEL_AND_RETRY }, LAPSE],
+  [ASSIGN, { ...ASSIGN, overdue: ["a"] }, { ...LAPSE, assigns: false }],
+];
+
 test("the speculative state, the assignment table and Redis agree after every entry", async () => {
   const deadlinesMs = fc.tuple(...IDS.map(() => fc.constantFrom(0, 20, 40, 100)));
   const steps = fc.array(step, { maxLength: 40, size: "max" });
@@ -315,6 +317,6 @@ test("the speculative state, the assignment table and Redis agree after every en
       await harness.submit(deadlines);
       for (const next of all) await harness.run(next);
     }),
-    { seed: SEED, numRuns: RUNS },
+    { seed: SEED, numRuns: RUNS, examples: EXAMPLES.map((all) => [[0, 0, 0], all]) },
   );
 });
