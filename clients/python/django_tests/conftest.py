@@ -19,17 +19,17 @@ pytest_plugins = ["taskmesh.testing"]
 HERE = Path(__file__).parent
 
 
-def eventually(what: str, probe: Callable[[], Any]) -> None:
-    ends_at = time.monotonic() + 60
+def eventually(description: str, probe: Callable[[], Any]) -> None:
+    deadline = time.monotonic() + 60
     while not probe():
-        assert time.monotonic() < ends_at, f"timed out: {what}"
+        assert time.monotonic() < deadline, f"timed out: {description}"
         time.sleep(0.02)
 
 
 def environment(**variables: str) -> dict[str, str]:
     """The environment for a process outside the test run."""
-    kept = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST_", "TASKMESH_"))}
-    return kept | variables
+    inherited = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST_", "TASKMESH_"))}
+    return inherited | variables
 
 
 @pytest.fixture(scope="session")

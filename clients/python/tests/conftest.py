@@ -34,13 +34,13 @@ def http(method: str, path: str, body: object = None) -> Any:
         return json.load(response)
 
 
-def eventually(what: str, probe: Callable[[], T], seconds: float = 60) -> T:
+def eventually(description: str, probe: Callable[[], T], seconds: float = 60) -> T:
     """Polls until the probe returns a truthy value, and returns that value."""
-    ends_at = time.monotonic() + seconds
-    while not (answer := probe()):
-        assert time.monotonic() < ends_at, f"waited in vain: {what}"
+    deadline = time.monotonic() + seconds
+    while not (response := probe()):
+        assert time.monotonic() < deadline, f"timed out waiting until {description}"
         time.sleep(0.02)
-    return answer
+    return response
 
 
 class WorkerProcess:
@@ -55,22 +55,22 @@ class WorkerProcess:
             self.process = subprocess.Popen(command, cwd=folder, stdout=output, stderr=output)
 
     def __enter__(self) -> Self:
-        self.says("takes tasks")
+        self.wait_for_log("takes tasks")
         return self
 
     def __exit__(self, *_: object) -> None:
         self.process.kill()
         self.process.wait()
 
-    def says(self, text: str) -> None:
+    def wait_for_log(self, text: str) -> None:
         """Waits until the worker's log contains this text."""
 
-        def has_said() -> bool:
-            said = self.log.read_text()
-            assert text in said or self.process.poll() is None, said
-            return text in said
+        def has_logged() -> bool:
+            output = self.log.read_text()
+            assert text in output or self.process.poll() is None, output
+            return text in output
 
-        eventually(f"{self.log.stem} says {text!r}", has_said)
+        eventually(f"{self.log.stem} logs {text!r}", has_logged)
 
 
 @pytest.fixture(scope="module")

@@ -48,9 +48,9 @@ async def hold(seconds: float) -> int:
 @app.task
 def spin(seconds: float) -> bool:
     """Occupies a thread until it is cancelled."""
-    task, ends_at = current_task(), time.monotonic() + seconds
+    task, deadline = current_task(), time.monotonic() + seconds
     print("began", task.id, flush=True)
-    while time.monotonic() < ends_at:
+    while time.monotonic() < deadline:
         if task.is_cancelled:
             print("stopped", task.id, flush=True)
             return False
@@ -66,7 +66,7 @@ async def block(seconds: float) -> str:
 
 
 @app.task
-def turn() -> float:
+def switch_interval() -> float:
     """Returns the GIL switch interval."""
     return sys.getswitchinterval()
 
@@ -79,19 +79,19 @@ def ignore(seconds: float) -> None:
 
 
 @app.task
-def tell() -> None:
+def report_progress() -> None:
     current_task().progress(40)
     logger.warning("half way", extra={"rows": 20})
 
 
 @app.task(max_attempts=3)
-def stumble(how: str) -> int:
+def fail_as(how: str) -> int:
     task = current_task()
-    if how == "for good":
+    if how == "permanently":
         raise NonRetryableError("never")
     if how == "later" and task.attempt == 1:
         raise RetryAfterError(0.01)
-    if how == "by exit":
+    if how == "exit":
         raise SystemExit(3)
     return task.attempt
 

@@ -40,9 +40,9 @@ class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer)
         self.calls: list[Call] = []
         self.streams: list[Stream] = []
         #: The number of GetCluster calls.
-        self.looks = 0
+        self.cluster_queries = 0
         #: While this is true, streamed calls get no response until `respond` or `release`.
-        self.holds = False
+        self.is_holding = False
         self.held: list[Call] = []
         self._lock = threading.RLock()
         self.server = grpc.server(ThreadPoolExecutor(32))
@@ -67,12 +67,12 @@ class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer)
 
     def release(self) -> None:
         with self._lock:
-            self.holds = False
+            self.is_holding = False
             for call in self.held:
                 self.respond(call)
 
     def GetCluster(self, request, context):
-        self.looks += 1
+        self.cluster_queries += 1
         return GetClusterResponse(
             leader_address=self.leader_address,
             term=self.term,
@@ -103,7 +103,7 @@ class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer)
                 with self._lock:
                     self.held.append(call)
                     self.calls.append(call)
-                    if not self.holds:
+                    if not self.is_holding:
                         self.respond(call)
             stream.is_half_closed = True
             self._end_if_finished(stream)

@@ -78,10 +78,10 @@ class Node(PresenceServiceServicer):
     def round_trips(self):
         """Returns once the worker has reacted to everything that was sent so far."""
         count = self.keepalives + 2
-        eventually("two keepalives", lambda: self.keepalives >= count)
+        eventually("two more keepalives arrive", lambda: self.keepalives >= count)
 
     def report(self, id):
-        return eventually(f"a report of {id}", lambda: self.reports.get(id))
+        return eventually(f"{id} is reported", lambda: self.reports.get(id))
 
 
 @contextmanager

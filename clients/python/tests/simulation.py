@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from taskmesh import App
-from taskmesh.attempt import current_of, prepare_coroutine, run_coroutine
+from taskmesh.attempt import current_task_of, prepare_coroutine, run_coroutine
 from taskmesh.fake_context import MemoryMesh
 from taskmesh.forks import PerProcess
 from taskmesh.gen import steps_pb2 as pb
@@ -163,7 +163,7 @@ class Simulation:
             )
             assigned.created_at_ms = 1
             assigned.resumed |= bool(self.mesh.steps)
-            current, began = current_of(assigned), self.clock.now
+            current, started_at = current_task_of(assigned), self.clock.now
             running = asyncio.create_task(prepare_and_run(task, assigned, current))
             fault = self.random.choice(["crash", "shutdown", "stall", "", ""])
             if fault and faults < self.max_faults:
@@ -175,13 +175,13 @@ class Simulation:
                     current.is_draining = lambda: True
                 elif not running.done():
                     current.is_cancelled, attempt = True, attempt + 1
-                    self.runs.append(self.clock.now - began)
+                    self.runs.append(self.clock.now - started_at)
                     await self._kill_run()
                     continue
             await asyncio.wait([running], timeout=MAX_RUN_SECONDS)
             assert running.done(), "the handler hangs"
             outcome = running.result()
-            self.runs.append(self.clock.now - began)
+            self.runs.append(self.clock.now - started_at)
             await self._kill_run()
             if "result" in outcome:
                 return json.loads(outcome["result"])

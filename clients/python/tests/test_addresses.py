@@ -31,7 +31,7 @@ class Tasks(service.TaskServiceServicer):
         ("unix:node.sock", ["unix:node.sock"]),
     ],
 )
-def test_target(listen, nodes, tmp_path, monkeypatch):
+def test_each_address_syntax_connects(listen, nodes, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     server = grpc.server(ThreadPoolExecutor(2))
     service.add_TaskServiceServicer_to_server(Tasks(), server)
@@ -47,6 +47,6 @@ def test_target(listen, nodes, tmp_path, monkeypatch):
         server.stop(None).wait()
 
 
-def test_no_valid_address():
+def test_an_invalid_address_is_rejected():
     with pytest.raises(RefusedError, match="nodes must be host:port"):
         App("http://localhost:5000").submit("add")

@@ -14,9 +14,9 @@ def test_the_reported_duration_ignores_a_wall_clock_change(
 ) -> None:
     attempt = Attempt(TaskToRun(task_id="t1", fence=7), Lease(), print, print)
     attempt._started_at_ms = time.time_ns() // 1_000_000
-    attempt._began = time.monotonic()
+    attempt._started_at = time.monotonic()
     monkeypatch.setattr("taskmesh.attempt.now_ms", lambda: attempt._started_at_ms + 3_600_000)
 
-    report = attempt.end(result="null")
+    report = attempt.create_report(result="null")
 
     assert 0 <= report.finished_at_ms - report.started_at_ms < 3_600_000

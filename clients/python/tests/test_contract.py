@@ -16,7 +16,7 @@ import taskmesh
 from taskmesh import Backoff, TaskInfo
 from taskmesh.gen import task_pb2
 from taskmesh.gen.task_service_pb2 import SubmitTaskRequest
-from taskmesh.options import ON_THE_WIRE, Options
+from taskmesh.options import WIRE_FIELDS, Options
 
 
 def pythonic(value: Any, name: str = "") -> Any:
@@ -74,8 +74,8 @@ def test_task_info_equals_the_http_response() -> None:
 
 
 def test_task_info_reads_every_field() -> None:
-    on_the_wire = {field.name.removesuffix("_ms") for field in task_pb2.Task.DESCRIPTOR.fields}
-    expected = on_the_wire - {"unopened"} | {"error_code", "error_causes"}
+    wire_fields = {field.name.removesuffix("_ms") for field in task_pb2.Task.DESCRIPTOR.fields}
+    expected = wire_fields - {"unopened"} | {"error_code", "error_causes"}
     assert {field.name for field in fields(TaskInfo)} == expected
     # Defaults would hide a field that `of` does not pass to the constructor.
     arguments = vars(TaskInfo)["of"].__func__(dict, task_pb2.Task())
@@ -83,12 +83,12 @@ def test_task_info_reads_every_field() -> None:
 
 
 def test_every_submission_field_has_an_option() -> None:
-    assert set(ON_THE_WIRE) == set(Options.__annotations__) - {"key", "child"}
-    sent = {field for field, _, _ in ON_THE_WIRE.values()}
-    on_the_wire = set(SubmitTaskRequest.DESCRIPTOR.fields_by_name)
+    assert set(WIRE_FIELDS) == set(Options.__annotations__) - {"key", "child"}
+    sent = {field for field, _, _ in WIRE_FIELDS.values()}
+    wire_fields = set(SubmitTaskRequest.DESCRIPTOR.fields_by_name)
     without_option = {"id", "type", "data", "parent", "parent_fence", "detached", "within"}
     without_option |= {"accepts_unknown_type", "matches_finished"}
-    assert sent == on_the_wire - without_option
+    assert sent == wire_fields - without_option
 
 
 def test_imports_form_no_cycle() -> None:

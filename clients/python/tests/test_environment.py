@@ -69,11 +69,11 @@ def test_a_worker_bypasses_the_proxy(monkeypatch: pytest.MonkeyPatch, tmp_path: 
 def test_a_later_signal_terminates_a_stopping_worker(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "busy.log", "--stop-grace", "3600") as worker:
         handle = hold.submit(3600)
-        worker.says(f"began {handle.id}")
+        worker.wait_for_log(f"began {handle.id}")
 
         def terminate() -> int | None:
             worker.process.terminate()
             return worker.process.poll()
 
-        assert eventually("it exits", terminate) == -signal.SIGTERM
+        assert eventually("the worker exits", terminate) == -signal.SIGTERM
     handle.cancel()

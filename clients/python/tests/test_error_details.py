@@ -55,7 +55,7 @@ def test_raise_from_none_hides_the_context() -> None:
         (type("HttpError", (Exception,), {"code": 503})(), "503"),
     ],
 )
-def test_the_code(error: Exception, code: str) -> None:
+def test_the_error_code_is_extracted(error: Exception, code: str) -> None:
     assert failure_of(error).error.details.code == code
 
 
@@ -86,7 +86,7 @@ def test_a_cause_that_cannot_be_read_keeps_its_name() -> None:
 
 
 @pytest.mark.usefixtures("worker")
-def test_a_refused_connection_is_stored_and_found_by_its_code() -> None:
+def test_a_connection_error_is_stored_and_found_by_its_code() -> None:
     queue = uuid4().hex
     handle = app.submit("connect_to_closed_port", queue=queue, max_attempts=1)
 
@@ -95,4 +95,7 @@ def test_a_refused_connection_is_stored_and_found_by_its_code() -> None:
 
     [cause] = failed.value.task.error_causes
     assert (cause.name, cause.code) == ("ConnectionRefusedError", "ECONNREFUSED")
-    eventually("it is found", lambda: len(list(app.list(queue=queue, error="ECONNREFUSED"))) == 1)
+    eventually(
+        "the search finds the task",
+        lambda: len(list(app.list(queue=queue, error="ECONNREFUSED"))) == 1,
+    )

@@ -18,8 +18,8 @@ def test_the_page_shows_the_program() -> None:
 def test_the_program_submits_and_the_worker_runs(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "example.log", app="tasks", folder=DOCS / "examples"):
         command = [sys.executable, "tasks.py"]
-        said = subprocess.run(
+        result = subprocess.run(
             command, cwd=DOCS / "examples", capture_output=True, text=True, check=False
         )
 
-    assert (said.stdout, said.stderr) == ("sent to ada@example.org\n", "")
+    assert (result.stdout, result.stderr) == ("sent to ada@example.org\n", "")

@@ -48,7 +48,7 @@ class Program:
         self.simulation, self._random = Simulation(seed), Random(-seed - 1)
         self._names = map(str, itertools.count())
         self.violations: list[str] = []
-        self._acted_on: Path = {}
+        self._decisions: Path = {}
         self._children: Counter[str] = Counter()
         parts = [self._sequence(3, {})]
         if self._random.random() < 0.3:
@@ -73,9 +73,9 @@ class Program:
         nodes += [self._persistent]
         return self._random.choice(nodes)(depth - 1, path)
 
-    def _follow(self, path: Path) -> None:
-        for name, side in path.items():
-            if self._acted_on.setdefault(name, side) != side:
+    def _check_path(self, path: Path) -> None:
+        for name, branch in path.items():
+            if self._decisions.setdefault(name, branch) != branch:
                 self.violations.append(f"decision {name} has changed")
 
     async def _latency(self) -> None:
@@ -85,7 +85,7 @@ class Program:
         name, is_slow = next(self._names), not failure_rate and self._random.random() < 0.1
 
         async def effect() -> None:
-            self._follow(path)
+            self._check_path(path)
             if (STEP_KIND_RUN, name) in self.simulation.mesh.steps:
                 self.violations.append(f"step {name} ran after its commit")
             await (io(4) if is_slow else self._latency())
@@ -120,7 +120,7 @@ class Program:
         async def run() -> None:
             handle = await self.simulation.app.asubmit("child", name)
             self._children[name] += handle.created
-            self._follow(path)
+            self._check_path(path)
             if waits:
                 await current_task().await_for_children()
 
@@ -225,13 +225,13 @@ class Program:
 
     def _decision(self, depth: int, path: Path, decide: Code) -> Code:
         name = next(self._names)
-        sides = {
-            side: [self._step(path | {name: side}), self._any(depth, path | {name: side})]
-            for side in (False, True)
+        branches = {
+            branch: [self._step(path | {name: branch}), self._any(depth, path | {name: branch})]
+            for branch in (False, True)
         }
 
         async def run() -> None:
-            for part in sides[await decide()]:
+            for part in branches[await decide()]:
                 await part()
 
         return run
@@ -248,10 +248,10 @@ class Program:
         return self._random.choice([run, parts[0]])
 
     def _timed(self, depth: int, path: Path) -> Code:
-        in_time = self._random.choice([with_wait_for, with_timeout, with_wait, with_sleep])
+        time_limit = self._random.choice([with_wait_for, with_timeout, with_wait, with_sleep])
         seconds = self._random.choice([self._random.uniform(0.05, 0.4), 2, 50])
         contender = self._contender(path, may_hang=True)
-        return self._decision(depth, path, lambda: in_time(contender(), seconds))
+        return self._decision(depth, path, lambda: time_limit(contender(), seconds))
 
     def _race(self, depth: int, path: Path) -> Code:
         contenders = [self._contender(path, may_hang) for may_hang in (True, False)]
@@ -272,7 +272,7 @@ class Program:
         has_given_up = False
 
         async def effect() -> None:
-            self._follow(path)
+            self._check_path(path)
             if has_given_up:
                 self.violations.append(f"step {name} ran after its fallback")
             await self._latency()

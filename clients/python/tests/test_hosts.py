@@ -61,7 +61,7 @@ asyncio.run(main())
 @pytest.mark.parametrize(
     "program", [FORK, GEVENT + FORK, PROXY], ids=["fork", "gevent", "grpc_proxy"]
 )
-def test_calls_work_with(program):
+def test_calls_work_after_a_fork_under_gevent_and_through_a_proxy(program):
     subprocess.run([sys.executable, "-c", program], cwd=HERE, check=True, timeout=90)
 
 
@@ -75,7 +75,7 @@ def test_calls_work_with(program):
         "uvicorn --fd {} --lifespan off web:asgi",
     ],
 )
-def test_web_servers(command):
+def test_calls_work_in_web_servers(command):
     def get(port):
         with urllib.request.urlopen(f"http://127.0.0.1:{port}", timeout=60) as response:
             return response.read()

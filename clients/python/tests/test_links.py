@@ -12,7 +12,7 @@ from scripted_leader import Leader
 from taskmesh import App, TimedOutError, channel
 from taskmesh.channel import Channels, RpcError, Service
 from taskmesh.gen import task_service_pb2 as messages
-from taskmesh.http2 import SILENT, Download
+from taskmesh.http2 import PING_TIMEOUT_MESSAGE, Download
 
 WAIT_SECONDS = 30
 BYTES_PER_SECOND = 128_000
@@ -90,7 +90,10 @@ def test_an_upload_to_a_frozen_node_fails_on_the_ping_timeout(
         with closing(Channels().open(address, ping_after=0.1)) as frozen:
             await frozen.unary(Service(messages).SubmitTask, request, WAIT_SECONDS)
 
-    with socket.create_server(("127.0.0.1", 0)) as listener, pytest.raises(RpcError, match=SILENT):
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        pytest.raises(RpcError, match=PING_TIMEOUT_MESSAGE),
+    ):
         asyncio.run(submit(f"127.0.0.1:{listener.getsockname()[1]}"))
 
 
@@ -125,7 +128,7 @@ def test_a_token_for_a_local_proxy_is_not_sent_to_the_nodes_behind_it(node: Node
 
 
 def test_a_call_finishes_after_a_graceful_goaway(node: Node) -> None:
-    node.holds = True
+    node.is_holding = True
     with closing(App(node.address, timeout=WAIT_SECONDS)) as app:
         connection = app.connection
         response = connection.background.start(connection.submit(messages.SubmitTaskRequest()))

@@ -27,8 +27,8 @@ from taskmesh.node_stream import NodeStream
 
 LEASE_MS = 200
 #: In seconds. Longer than the worker's initial timeout of half a lease.
-LATE = 0.15
-ENOUGH = 20
+LATE_SECONDS = 0.15
+LEASE_COUNT = 20
 #: By this lease, the slow initial connection no longer affects the timeout.
 STALL_AFTER = 12
 
@@ -56,7 +56,7 @@ class Node(ExternalWorkerServiceServicer):
                 yield WorkResponse(lease=grant)
 
 
-class Attached:
+class FakeWorker:
     """A worker that requests the next lease as soon as it receives one.
 
     :param stall: seconds after lease number `STALL_AFTER` at which the whole process stalls
@@ -65,14 +65,14 @@ class Attached:
     def __init__(self, node: str, stall: float | None = None) -> None:
         self.streams = 0
         self._leases, self._stall = 0, stall
-        self._lease, self._enough = Lease(), asyncio.Event()
+        self._lease, self._done = Lease(), asyncio.Event()
         parts = (self._lease, self._hello, self._receive, lambda: None)
         self._stream = NodeStream([node], Channels(), *parts)
 
-    async def has_had_enough(self) -> None:
+    async def run_until_done(self) -> None:
         serving = asyncio.create_task(self._stream.run())
         async with asyncio.timeout(60):
-            await self._enough.wait()
+            await self._done.wait()
         serving.cancel()
 
     def _hello(self, attachment: int) -> ExternalWorkerHello:
@@ -83,42 +83,42 @@ class Attached:
         if message.HasField("lease"):
             self._lease.grant(message.lease.sequence, LEASE_MS / 1000)
             self._leases += 1
-            if self._leases == ENOUGH:
-                self._enough.set()
+            if self._leases == LEASE_COUNT:
+                self._done.set()
             if self._stall is not None and self._leases == STALL_AFTER:
-                asyncio.get_running_loop().call_later(self._stall, stand_still)
-        self._stream.send(keepalive=WorkerKeepalive(sequence=self._lease.ask()))
+                asyncio.get_running_loop().call_later(self._stall, stall_process)
+        self._stream.send(keepalive=WorkerKeepalive(sequence=self._lease.begin_renewal()))
 
 
-def stand_still() -> None:
+def stall_process() -> None:
     """Holds the GIL, so that no Python thread runs, as if the process were frozen."""
     ctypes.PyDLL(None).usleep(2 * LEASE_MS * 1000)
 
 
-def streams_to(node: str, stall: float | None = None) -> int:
+def count_streams(node: str, stall: float | None = None) -> int:
     async def serve() -> int:
-        worker = Attached(node, stall)
-        await worker.has_had_enough()
+        worker = FakeWorker(node, stall)
+        await worker.run_until_done()
         return worker.streams
 
     return asyncio.run(serve())
 
 
 def test_the_worker_stays_with_a_node_that_has_become_slower() -> None:
-    node = Node(itertools.chain([LATE / 2] * 5, itertools.repeat(LATE)))
+    node = Node(itertools.chain([LATE_SECONDS / 2] * 5, itertools.repeat(LATE_SECONDS)))
 
-    assert streams_to(f"127.0.0.1:{node.port}") == 1
+    assert count_streams(f"127.0.0.1:{node.port}") == 1
 
 
 def test_a_worker_stall_does_not_count_toward_the_node_timeout() -> None:
     # The response is in flight during the second half of the worker's timeout.
-    node = Node(itertools.chain([0.0] * STALL_AFTER, [LATE / 2], itertools.repeat(0.0)))
+    node = Node(itertools.chain([0.0] * STALL_AFTER, [LATE_SECONDS / 2], itertools.repeat(0.0)))
 
-    assert streams_to(f"127.0.0.1:{node.port}", stall=0.4 * LATE) == 1
+    assert count_streams(f"127.0.0.1:{node.port}", stall=0.4 * LATE_SECONDS) == 1
 
 
 def test_a_silent_node_is_not_retried_under_its_other_name() -> None:
-    heir = Node(itertools.repeat(0))
-    silent = Node(iter([0.0] * 5), f"127.0.0.1:{heir.port}")
+    successor = Node(itertools.repeat(0))
+    silent = Node(iter([0.0] * 5), f"127.0.0.1:{successor.port}")
 
-    assert streams_to(f"localhost:{silent.port}") == 2
+    assert count_streams(f"localhost:{silent.port}") == 2

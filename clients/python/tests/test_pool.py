@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 from conftest import WorkerProcess, eventually, http
-from handlers import app, crash, greet, hold_gil, process_id, run_forever, stumble, tell
+from handlers import app, crash, fail_as, greet, hold_gil, process_id, report_progress, run_forever
 
 from taskmesh import App, RefusedError, TaskFailedError, Worker
 
@@ -24,12 +24,14 @@ def test_outcomes_progress_and_logs_reach_the_mesh(tmp_path):
         with pytest.raises(TaskFailedError, match=r"ProcessExited: .* code 7"):
             crash.submit().result(timeout=60)
         with pytest.raises(TaskFailedError, match="NonRetryableError: never"):
-            stumble.submit("for good").result(timeout=60)
+            fail_as.submit("permanently").result(timeout=60)
         assert greet.submit("Ada").result(timeout=60) == "Hello Ada"
-        handle = tell.submit()
+        handle = report_progress.submit()
         handle.result(timeout=60)
-        assert eventually("progress", lambda: handle.info().progress) == 40
-        (line,) = eventually("a line", lambda: http("GET", f"/tasks/{handle.id}/logs")["lines"])
+        assert eventually("progress is reported", lambda: handle.info().progress) == 40
+        (line,) = eventually(
+            "the log line is stored", lambda: http("GET", f"/tasks/{handle.id}/logs")["lines"]
+        )
         assert line["fields"] == {"rows": 20}
 
         worker.process.terminate()
@@ -53,7 +55,7 @@ def test_a_task_and_its_subprocess_are_killed(tmp_path, cause):
     with pool_worker(tmp_path, "--lease", "3" if cause == "SIGSTOP" else "600") as worker:
         task = run_forever.with_options(timeout=3 if cause == "timeout" else 600)
         handle = task.submit(str(tmp_path / "pids"))
-        worker.says(f"began {handle.id}")
+        worker.wait_for_log(f"began {handle.id}")
         pids = (tmp_path / "pids").read_text().split()
 
         if cause.startswith("SIG"):
@@ -61,7 +63,7 @@ def test_a_task_and_its_subprocess_are_killed(tmp_path, cause):
         if cause != "timeout":
             handle.cancel()
 
-        eventually("both have exited", lambda: not any(map(is_alive, pids)))
+        eventually("both processes have exited", lambda: not any(map(is_alive, pids)))
         with pytest.raises(TaskFailedError, match="3000 ms" if cause == "timeout" else "cancelled"):
             handle.result(timeout=60)
 
@@ -78,9 +80,9 @@ def test_a_task_and_its_subprocess_are_killed(tmp_path, cause):
     ],
 )
 def test_the_error_names_the_invalid_option(options):
-    with pytest.raises(RefusedError) as refusal:
+    with pytest.raises(RefusedError) as rejection:
         Worker(app, **options)
-    assert refusal.value.field == next(iter(options))
+    assert rejection.value.field == next(iter(options))
 
 
 def test_an_app_that_cannot_be_imported_is_rejected():

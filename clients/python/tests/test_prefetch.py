@@ -74,7 +74,7 @@ def test_tasks_run_in_order_within_the_slots(node, start, pool, sleep):
 def test_tasks_behind_a_long_one_are_returned_and_never_start(node, start, pool, sleep):
     worker = start("-P", pool, start_seconds=0.1)
     node.assign("long", sleep, seconds=3600)
-    worker.says("began long")
+    worker.wait_for_log("began long")
     for id in ("a", "b"):
         node.prefetch(id, sleep, timeout_ms=1, seconds=0)
     assert_returned(node, "a", "b")
@@ -88,7 +88,7 @@ def test_tasks_behind_a_long_one_are_returned_and_never_start(node, start, pool,
 def test_a_blocked_loop_does_not_keep_tasks(node, start, tmp_path):
     worker = start(start_seconds=0.1, slots=2)
     node.assign("blocker", "block_until_file", path=str(tmp_path / "done"))
-    worker.says("began blocker")
+    worker.wait_for_log("began blocker")
     node.prefetch("dispatched", "hold", seconds=0)
     assert_returned(node, "dispatched")
 
@@ -112,7 +112,7 @@ def test_a_timeout_frees_the_slot(node, start):
 def test_a_cancelled_task_never_starts(node, start):
     worker = start()
     node.assign("long", "hold", seconds=3600)
-    worker.says("began long")
+    worker.wait_for_log("began long")
     for id in ("cancelled", "next"):
         node.prefetch(id, "hold", seconds=0)
     node.end("cancelled")
@@ -155,7 +155,7 @@ def test_returns_neither_kill_nor_multiply_starting_processes(node, start, tmp_p
     for id in ("a", "b"):
         node.prefetch(id, "add", a=1)
         assert_returned(node, id)
-        worker.says("importing")
+        worker.wait_for_log("importing")
         node.end(id)
     node.assign("last", "add", a=1)
     (tmp_path / "imported").touch()
@@ -201,7 +201,7 @@ def test_a_task_behind_a_blocked_loop_is_recalled(node, start, tmp_path):
     node.permit = {"permit_ms": 600_000}
     worker = start(slots=2)
     node.assign("blocker", "block_until_file", path=str(tmp_path / "done"))
-    worker.says("began blocker")
+    worker.wait_for_log("began blocker")
     node.assign("behind", "hold", seconds=0)
     node.recall_index = 1
     eventually("the recall is confirmed", lambda: node.recalled_index == 1)
@@ -218,8 +218,8 @@ def test_an_ordered_key_is_held_until_the_handler_returns(node, start, tmp_path)
     done = tmp_path / "done"
     node.assign("cancelled", "wait_for_file", key="a", path=str(done))
     node.assign("slow", "wait_for_file", key="b", timeout_ms=1, fence=2, path=str(done))
-    worker.says("began cancelled")
-    worker.says("did not finish within 1 ms")
+    worker.wait_for_log("began cancelled")
+    worker.wait_for_log("did not finish within 1 ms")
     node.end("cancelled")
     node.recall_index = 1
     eventually("the recall is confirmed", lambda: node.recalled_index == 1)
@@ -231,10 +231,10 @@ def test_an_ordered_key_is_held_until_the_handler_returns(node, start, tmp_path)
     eventually("the cancelled handler has returned", lambda: not node.running)
 
 
-def test_a_distant_worker_asks_for_a_longer_permit():
+def test_a_distant_worker_requests_a_longer_permit():
     permit, needed = Permit(), []
     for round_trip in (5, 0, 1, 1, 60, 60):
-        permit.renew(asked_at=0, now=round_trip, seconds=0.8)
+        permit.renew(sent_at=0, now=round_trip, seconds=0.8)
         needed.append(permit.needed_seconds)
 
     assert needed == [0.8, 0.8, 0.8, 2.5, 2.5, 8]
@@ -248,7 +248,7 @@ def test_prefetch_can_be_turned_off(node, start):
 
 def test_the_handlers_thread_checks_the_start_limit():
     lease = Lease()
-    lease.grant(lease.ask(), 600)
+    lease.grant(lease.begin_renewal(), 600)
     attempt = Attempt(TaskToRun(prefetched=True), lease, print, print)
     attempt.start_limit = time.monotonic()
 
@@ -259,7 +259,7 @@ def test_the_handlers_thread_checks_the_start_limit():
 @pytest.mark.parametrize("obstacle", ["recall", "start limit", "abort"])
 def test_a_resumed_coroutine_has_not_started_while_its_steps_are_read(obstacle, monkeypatch):
     app, calls, lease = App("127.0.0.1:1"), [], Lease()
-    lease.grant(lease.ask(), 600)
+    lease.grant(lease.begin_renewal(), 600)
 
     @app.task
     async def job():
@@ -291,13 +291,13 @@ def test_start_limits_end_with_the_permit():
     permit = Permit()
     assert permit.admit(1, now=0) is None
 
-    permit.renew(asked_at=0, now=0)
+    permit.renew(sent_at=0, now=0)
     assert [permit.admit(1, now) for now in (0, 0.75, 0.8)] == [0.1, 0.8, None]
 
 
 def test_each_recall_is_confirmed_once_its_tasks_cannot_start():
     permit = Permit()
-    permit.renew(asked_at=0, now=0)
+    permit.renew(sent_at=0, now=0)
     for index, now in ((1, 0), (2, 0.05)):
         permit.admit(index, now)
         permit.recall(index)
@@ -315,7 +315,7 @@ def test_a_real_mesh_moves_tasks_from_behind_a_long_one(tmp_path):
         handles = asyncio.run(submit())
         blocker = handles.pop(301)
         (tmp_path / "start").touch()
-        first.says(f"began {blocker.id}")
+        first.wait_for_log(f"began {blocker.id}")
         with WorkerProcess(tmp_path / "second.log", "-c", "1") as second:
             for handle in handles[-20:]:
                 handle.result(timeout=60)

@@ -21,18 +21,18 @@ def node(monkeypatch):
 def test_a_blocked_loop_returns_unstarted_tasks_without_timing_them_out(node, tmp_path):
     with WorkerProcess(tmp_path / "worker.log") as worker:
         node.assign("blocker", "block_until_file", path=str(tmp_path / "done"))
-        worker.says("began blocker")
+        worker.wait_for_log("began blocker")
         node.assign("queued", "hold", timeout_ms=1, seconds=0)
 
         assert node.report("queued").handed_back == "the worker is stuck"
         assert "blocked by block_until_file" in node.hello.stuck
-        worker.says(node.hello.stuck)
+        worker.wait_for_log(node.hello.stuck)
         # An older node keeps assigning.
         node.assign("later", "hold", seconds=0)
         assert node.report("later").handed_back == "the worker is stuck"
 
         (tmp_path / "done").touch()
-        eventually("it recovers", lambda: node.hello.stuck == "")
+        eventually("the worker is no longer stuck", lambda: node.hello.stuck == "")
         assert node.report("blocker").result == '"finished"'
         assert worker.log.read_text().count("began") == 1
 
@@ -48,7 +48,7 @@ def test_threads_that_ignore_their_timeout_make_the_worker_stuck(node, tmp_path)
         assert "2 threads" in node.hello.stuck
 
         (tmp_path / "done").touch()
-        eventually("it recovers", lambda: node.hello.stuck == "")
+        eventually("the worker is no longer stuck", lambda: node.hello.stuck == "")
 
 
 def test_losing_every_witness_aborts_tasks_but_keeps_finished_work(node, tmp_path):
@@ -56,7 +56,10 @@ def test_losing_every_witness_aborts_tasks_but_keeps_finished_work(node, tmp_pat
         node.assign("coroutine", "hold", seconds=3600)
         node.assign("polling", "spin", seconds=3600)
         node.assign("unaware", "wait_for_file", path=str(tmp_path / "done"))
-        eventually("all run", lambda: worker.log.read_text().count("began") == 3 and node.pings)
+        eventually(
+            "all three tasks are running",
+            lambda: worker.log.read_text().count("began") == 3 and node.pings,
+        )
 
         node.breaks_presence = True
 
@@ -70,7 +73,7 @@ def test_holding_the_gil_past_the_lease_keeps_the_result_and_counts_as_a_stall(n
     node.lease_ms = 3_000
     with WorkerProcess(tmp_path / "worker.log") as worker:
         node.assign("aborted", "hold", seconds=3600)
-        worker.says("began aborted")
+        worker.wait_for_log("began aborted")
         node.assign("finished", "hold_gil", seconds=4)
 
         assert node.report("finished").result == "4"
@@ -92,7 +95,7 @@ def test_large_results_wait_for_earlier_ones_to_be_confirmed(node, tmp_path):
         assert len(node.report("c").result) == 500_002
 
 
-def test_lease_options(node, tmp_path):
+def test_the_lease_and_fast_takeover_options_apply(node, tmp_path):
     with WorkerProcess(tmp_path / "worker.log", "--lease", "90", "--no-fast-takeover"):
         node.assign("sum", "add", a=1)
 
@@ -129,12 +132,12 @@ def test_presence_retries_quickly_only_during_the_reconnect_window(monkeypatch):
     assert waits[-1][1] == 1
 
 
-def test_cover():
+def test_an_exposed_worker_aborts_once_its_cover_has_expired():
     cover = Cover()
-    cover.ended(0, 0)
+    cover.on_stream_closed(0, 0)
     assert not cover.must_abort(1)
 
-    cover.vouched(1, 0)
-    cover.ended(0, 5)
+    cover.extend(1, 0)
+    cover.on_stream_closed(0, 5)
     cover.expose(SHORT_GRACE, 5)
     assert [cover.must_abort(now) for now in (6, 8.5, 8.7, 11)] == [False, False, True, False]

@@ -8,8 +8,8 @@ from taskmesh.rotation import Rotation
 
 def test_a_proxied_stream_has_a_longer_grace_period_and_exposure() -> None:
     cover = Cover()
-    cover.vouched(0, sent_at=0)
-    cover.ended(0, now=1)
+    cover.extend(0, sent_at=0)
+    cover.on_stream_closed(0, now=1)
     cover.expose(LONG_GRACE, now=1)
 
     assert [cover.must_abort(now) for now in (5.4, 5.5, 10.9, 11)] == [False, True, True, False]
@@ -40,7 +40,7 @@ def test_after_a_reset_the_window_widens_with_each_confirmed_report() -> None:
     window, reports = ReportWindow(), large_reports("abcde")
     assert window.admit(reports) == reports
 
-    assert window.stream_reset() is None
+    assert window.on_stream_reset() is None
     window.clear()
 
     assert window.admit(reports) == reports[:1]
@@ -51,10 +51,10 @@ def test_after_a_reset_the_window_widens_with_each_confirmed_report() -> None:
 
 
 def test_only_a_report_that_was_alone_in_every_reset_is_undeliverable() -> None:
-    window, blamed = ReportWindow(), []
+    window, undeliverable = ReportWindow(), []
     for _ in range(1 + MAX_RESETS):
         window.clear()
         window.admit(large_reports("ab"))
-        blamed.append(window.stream_reset())
+        undeliverable.append(window.on_stream_reset())
 
-    assert blamed == [None] * MAX_RESETS + ["a"]
+    assert undeliverable == [None] * MAX_RESETS + ["a"]

@@ -47,16 +47,18 @@ async def with_sleep(call: Any, seconds: float) -> bool:
     return tasks[0] in done
 
 
-limits = pytest.mark.parametrize("in_time", [with_wait_for, with_timeout, with_wait, with_sleep])
+each_time_limit = pytest.mark.parametrize(
+    "time_limit", [with_wait_for, with_timeout, with_wait, with_sleep]
+)
 
 
-@limits
-def test_a_step_that_lost_to_a_timer_loses_on_replay(in_time: Any) -> None:
+@each_time_limit
+def test_a_step_that_lost_to_a_timer_loses_on_replay(time_limit: Any) -> None:
     refunded, ship = asyncio.Event(), Mock(return_value=None)
 
     async def handler() -> None:
         ctx = current_task()
-        if await in_time(ctx.astep("check", refunded.wait), 0.02):
+        if await time_limit(ctx.astep("check", refunded.wait), 0.02):
             await ctx.astep("ship", ship)
         else:
             await ctx.astep("refund", refunded.set)
@@ -80,37 +82,37 @@ def test_a_step_in_a_thread_that_lost_to_a_timer_loses_on_replay() -> None:
     assert run(handler) is False
 
 
-@limits
+@each_time_limit
 @pytest.mark.parametrize("seconds", [0.02, 3600])
-def test_a_timer_ends_a_wait_for_an_event(in_time: Any, seconds: float) -> None:
+def test_a_timer_ends_a_wait_for_an_event(time_limit: Any, seconds: float) -> None:
     async def handler() -> bool:
-        is_approved = await in_time(current_task().await_for_event("approval"), seconds)
+        is_approved = await time_limit(current_task().await_for_event("approval"), seconds)
         await current_task().asleep("pause", 1)
         return is_approved
 
     assert run(handler) is False
 
 
-@limits
+@each_time_limit
 @pytest.mark.parametrize(("limit", "expected"), [(90, False), (150, True)])
-def test_a_timer_spans_suspensions(in_time: Any, limit: int, expected: bool) -> None:
-    async def naps() -> None:
+def test_a_timer_spans_suspensions(time_limit: Any, limit: int, expected: bool) -> None:
+    async def sleep_twice() -> None:
         await current_task().asleep("first", 60)
         await current_task().asleep("second", 60)
 
     async def handler() -> bool:
-        result = await in_time(naps(), limit)
+        result = await time_limit(sleep_twice(), limit)
         await current_task().asleep("pause", 600)
         return result
 
     assert run(handler) is expected
 
 
-@limits
+@each_time_limit
 @pytest.mark.parametrize("wait", ["event", "sleep", "children"])
 @pytest.mark.parametrize(("work", "expected"), [(10, True), (90, False)])
 def test_a_timer_keeps_its_deadline_after_a_wait_has_ended(
-    in_time: Any, wait: str, work: int, expected: bool
+    time_limit: Any, wait: str, work: int, expected: bool
 ) -> None:
     simulation = Simulation(0)
     simulation.max_faults, simulation.mesh.arrivals["go"] = 0, 400
@@ -126,7 +128,7 @@ def test_a_timer_keeps_its_deadline_after_a_wait_has_ended(
         await ctx.astep("work", io, work)
 
     async def handler() -> bool:
-        result = await in_time(job(), 460)
+        result = await time_limit(job(), 460)
         assert result or 460 <= simulation.clock.now < 461
         return result
 
@@ -134,14 +136,14 @@ def test_a_timer_keeps_its_deadline_after_a_wait_has_ended(
 
 
 def test_a_timer_keeps_its_deadline_on_a_mesh(taskmesh_mesh: TemporaryMesh) -> None:
-    app, left = App(), list[float]()
+    app, remaining = App(), list[float]()
 
     @app.task
     async def order() -> None:
         async with asyncio.timeout(3600):
             await current_task().await_for_event("go")
-            (timer,) = current_task()._mesh.run.branches.timers.values()
-            left.append(timer.when() - timer.loop.time())
+            (timer,) = current_task()._worker_link.run.branches.timers.values()
+            remaining.append(timer.when() - timer.loop.time())
 
     with taskmesh_mesh.run(app):
         handle = order.submit()
@@ -150,10 +152,10 @@ def test_a_timer_keeps_its_deadline_on_a_mesh(taskmesh_mesh: TemporaryMesh) -> N
         eventually("a second has passed", lambda: time.monotonic() > since + 1)
         handle.send_event("go")
         handle.result(60)
-    assert 3000 < left[0] < 3599.5
+    assert 3000 < remaining[0] < 3599.5
 
 
-def test_a_loop_of_timeouts_counts_each() -> None:
+def test_every_timeout_in_a_loop_is_counted() -> None:
     async def handler() -> int:
         days, approval = 0, asyncio.create_task(current_task().asleep("approval", 350))
         while not (await asyncio.wait([approval], timeout=100))[0]:

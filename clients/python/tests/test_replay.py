@@ -50,7 +50,7 @@ async def io() -> None:
     await asyncio.sleep(0.03)
 
 
-async def nap(name: str, seconds: float = 1) -> str:
+async def sleep_step(name: str, seconds: float = 1) -> str:
     await current_task().asleep(name, seconds)
     return name
 
@@ -118,7 +118,7 @@ def test_a_reraised_error_is_retried(how: str) -> None:
     assert run(handler, context) == "paid"
 
 
-def test_a_fallback_stands_when_an_earlier_error_is_reraised() -> None:
+def test_a_fallback_is_kept_when_an_earlier_error_is_reraised() -> None:
     mail, card = (Mock(side_effect=[Declined(), "done"]) for _ in range(2))
 
     def handler() -> None:
@@ -185,7 +185,7 @@ def test_a_replayed_error_has_its_cause_and_the_codes_of_its_response(seed: int)
         except RuntimeError as error:
             response = vars(error)["response"]
             seen.add((repr(error.__cause__), response.status_code, bool(response)))
-        await nap("pause", 60)
+        await sleep_step("pause", 60)
 
     Simulation(seed).run(handler)
     assert seen == {("ConnectionRefusedError(111, 'refused')", 402, False)}
@@ -257,7 +257,7 @@ def test_an_error_keeps_its_win_over_a_step_that_is_stored_first() -> None:
         was_done = slow.done()
         has_failed.set()
         await slow
-        await nap("pause")
+        await sleep_step("pause")
         return was_done
 
     assert run(handler) is False
@@ -271,7 +271,7 @@ def test_a_step_that_its_group_cancelled_does_not_start_again() -> None:
         try:
             await grouped(ctx.astep("slow", slow), ctx.astep("charge", Mock(side_effect=Declined)))
         except* Declined:
-            await nap("pause")
+            await sleep_step("pause")
 
     run(handler)
     slow.assert_called_once()
@@ -284,9 +284,11 @@ def test_a_race_keeps_its_winner(
     race: Any, has_own_loop: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def handler() -> str:
-        winner = await race(nap("slow", 2), nap("fast"), current_task().await_for_event("never"))
+        winner = await race(
+            sleep_step("slow", 2), sleep_step("fast"), current_task().await_for_event("never")
+        )
         await io()
-        await nap("pause", 5)
+        await sleep_step("pause", 5)
         return winner
 
     assert run((lambda: asyncio.run(handler())) if has_own_loop else handler) == "fast"
@@ -300,8 +302,8 @@ def test_a_step_after_io_keeps_its_win_over_a_sleep() -> None:
         return await current_task().astep("work", str, "work")
 
     async def handler() -> str:
-        winner = await first(nap("limit", 3600), branch())
-        await nap("pause", 5)
+        winner = await first(sleep_step("limit", 3600), branch())
+        await sleep_step("pause", 5)
         return winner
 
     assert run(handler) == "work"
@@ -336,7 +338,7 @@ def test_branches_that_depend_on_a_wait_do_not_prevent_suspension() -> None:
 
         async def branch(name: str) -> None:
             async with lock:
-                queue.put_nowait(await nap(name))
+                queue.put_nowait(await sleep_step(name))
 
         await asyncio.gather(branch("a"), branch("b"))
         last = asyncio.create_task(branch("c"))
@@ -375,7 +377,7 @@ def test_tasks_that_finish_together_are_reported_together() -> None:
         tasks = [asyncio.create_task(asyncio.sleep(0)) for _ in range(3)]
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         sizes.append(len(done))
-        await nap("pause")
+        await sleep_step("pause")
         return len(done)
 
     sizes: list[int] = []
@@ -384,15 +386,15 @@ def test_tasks_that_finish_together_are_reported_together() -> None:
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_reminder_loop(restarts: bool) -> None:
+def test_a_reminder_loop_runs_until_the_approval(restarts: bool) -> None:
     async def handler() -> int:
-        day, approval = 0, asyncio.create_task(nap("approval", 2.5))
-        while await first(approval, nap(f"day {day}")) != "approval":
+        day, approval = 0, asyncio.create_task(sleep_step("approval", 2.5))
+        while await first(approval, sleep_step(f"day {day}")) != "approval":
             day += 1
             if restarts:
                 approval.cancel()
-                approval = asyncio.create_task(nap("approval", 2.5))
-        await nap("pause", 5)
+                approval = asyncio.create_task(sleep_step("approval", 2.5))
+        await sleep_step("pause", 5)
         return day
 
     assert run(handler) == 2

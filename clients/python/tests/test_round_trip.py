@@ -50,7 +50,7 @@ class Patch(BaseModel):
     patches: list["Patch"] = []
 
 
-class Odd(BaseModel):
+class Irregular(BaseModel):
     sent: int = Field(0, serialization_alias="Sent")
     read: int = Field(0, validation_alias="Read")
     hidden: str = Field("", exclude=True)
@@ -86,7 +86,7 @@ def as_step(value: Any, annotation: Any = Any) -> Any:
         {"$python": {"$Decimal": "1"}},
         Counter("aab"),
         Bank("x"),
-        Box([Visa("x", 1), Pair(ID, Size.LARGE), Odd(sent=1)]),
+        Box([Visa("x", 1), Pair(ID, Size.LARGE), Irregular(sent=1)]),
     ],
 )
 def test_a_step_keeps_its_types(value: Any, annotation: Any) -> None:
@@ -106,7 +106,7 @@ def test_a_step_that_cannot_be_restored_fails_on_the_first_run() -> None:
     for value, remedy in [
         (Local(), "module level"),
         (defaultdict(int), "a dict"),
-        (Odd(hidden="x"), "exclusion"),
+        (Irregular(hidden="x"), "exclusion"),
     ]:
         with pytest.raises(NonRetryableError, match=rf"result\.0.*{remedy}"):
             step_json("s", [value], Any)
@@ -124,7 +124,7 @@ def test_only_imported_value_classes_are_constructed(name: str) -> None:
         (Box([ID]), Box[UUID]),
         (date(2026, 1, 2), datetime | date),
         (Visa("x", 1), Card | Visa),
-        (Odd(sent=1, Read=2, urls={"http://localhost/"}), Odd),
+        (Irregular(sent=1, Read=2, urls={"http://localhost/"}), Irregular),
     ],
 )
 def test_an_argument_arrives_unchanged(value: Any, annotation: Any) -> None:
@@ -144,8 +144,8 @@ def test_unset_fields_stay_unset_unless_generated_or_edited(send: Any) -> None:
     [
         ([Bank("x")], list[Card | Bank], "data.x.0 would change from Bank to Card.*Literal"),
         (Visa("x", 1), Card, "data.x would change from Visa to Card"),
-        (Odd(hidden="x"), Odd, "data.x.hidden would not keep its value"),
-        (Odd(blob=b"\xff"), Odd, "data.x.blob holds bytes.*base64"),
+        (Irregular(hidden="x"), Irregular, "data.x.hidden would not keep its value"),
+        (Irregular(blob=b"\xff"), Irregular, "data.x.blob holds bytes.*base64"),
     ],
 )
 def test_a_lossy_argument_is_rejected(value: Any, annotation: Any, message: str) -> None:

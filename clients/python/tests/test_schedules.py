@@ -16,7 +16,7 @@ def test_an_interval_finishes_at_its_limit_and_can_still_be_run() -> None:
     name = f"app:{uuid4().hex}"
     app.schedules.put(name, timedelta(milliseconds=100), "process", "x", limit=2)
 
-    eventually("it has finished", lambda: app.schedules.get(name).finished)
+    eventually("the schedule has finished", lambda: app.schedules.get(name).finished)
 
     assert app.schedules.run(name).result(timeout=60) == {"output": "Processed: x"}
     schedule = app.schedules.put(name, 0.1, "process", "x", limit=2)
@@ -52,6 +52,6 @@ def test_sync_deletes_the_schedules_that_are_no_longer_declared() -> None:
     ],
 )
 def test_invalid_timing_names_the_field(arguments: dict[str, Any], field: str) -> None:
-    with pytest.raises(RefusedError) as refused:
+    with pytest.raises(RefusedError) as rejection:
         app.schedules.put("invalid", type="process", **arguments)
-    assert refused.value.field == field
+    assert rejection.value.field == field

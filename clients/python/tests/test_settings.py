@@ -33,14 +33,17 @@ def test_a_queue_is_limited_paused_and_resumed() -> None:
     )
     assert app.queues.pause(name).paused
     handle = app.submit("add", {"a": 1}, queue=name)
-    eventually("it is counted", lambda: (app.queues.get(name).counts or {})["pending"] == 1)
+    eventually(
+        "the task is counted as pending",
+        lambda: (app.queues.get(name).counts or {})["pending"] == 1,
+    )
     assert not asyncio.run(app.queues.aresume(name)).paused
     assert handle.result(timeout=60) == 2
     assert name in [queue.name for queue in app.queues.list()]
     assert app.queues.limit(name).concurrency is None
-    with pytest.raises(RefusedError, match="weight") as refused:
+    with pytest.raises(RefusedError, match="weight") as rejection:
         app.queues.limit(name, weight=1_001)
-    assert refused.value.field == "weight"
+    assert rejection.value.field == "weight"
 
 
 def test_a_schedule_submits_tasks_until_it_is_deleted() -> None:
@@ -50,14 +53,14 @@ def test_a_schedule_submits_tasks_until_it_is_deleted() -> None:
 
     assert (schedule.type, schedule.data, schedule.queue) == ("add", {"a": 1}, name)
     assert isinstance(schedule.next_at, datetime)
-    eventually("it has fired", lambda: app.schedules.get(name).fired > 0)
+    eventually("the schedule has fired", lambda: app.schedules.get(name).fired > 0)
     task_id = app.schedules.get(name).last_task_id or ""
     assert app.handle(task_id).result(timeout=60) == 2
     assert name in [one.name for one in app.schedules.list()]
     asyncio.run(app.schedules.adelete(name))
-    with pytest.raises(RefusedError) as refused:
+    with pytest.raises(RefusedError) as rejection:
         app.schedules.get(name)
-    assert refused.value.code == "not_found"
+    assert rejection.value.code == "not_found"
 
 
 def test_a_paused_schedule_stays_paused_when_it_is_put_again() -> None:
@@ -78,7 +81,9 @@ def test_a_schedule_reports_skips_and_its_last_real_task() -> None:
     app.queues.pause(name)
     app.schedules.put(name, "* * * * * *", "add", queue=name, unique_key=name)
 
-    eventually("it has skipped", lambda: app.schedules.get(name).skipped > 0)
+    eventually(
+        "the schedule has skipped an occurrence", lambda: app.schedules.get(name).skipped > 0
+    )
 
     schedule = app.schedules.get(name)
     app.schedules.delete(name)
@@ -93,12 +98,12 @@ def test_a_listing_iterates_over_all_pages() -> None:
     name = new_name()
 
     async def submit_many() -> None:
-        many = range(250)
-        await asyncio.gather(*(app.asubmit("add", {"a": n}, queue=name) for n in many))
+        numbers = range(250)
+        await asyncio.gather(*(app.asubmit("add", {"a": n}, queue=name) for n in numbers))
 
     asyncio.run(submit_many())
     # Redis can lag behind the log.
-    eventually("all are listed", lambda: len(list(app.list(queue=name))) == 250)
+    eventually("all tasks are listed", lambda: len(list(app.list(queue=name))) == 250)
 
     first = next(iter(app.list(queue=name)))
     assert_type(first, TaskInfo)
@@ -118,7 +123,10 @@ def test_a_task_is_found_by_its_metadata() -> None:
     handle = app.submit("add", {"a": 1}, metadata={"customer": name})
     handle.result(timeout=60)
 
-    eventually("it is found", lambda: [task.id for task in app.list(text=name)] == [handle.id])
+    eventually(
+        "the search finds the task",
+        lambda: [task.id for task in app.list(text=name)] == [handle.id],
+    )
     assert not list(app.list(text=name, status="dead"))
 
 
@@ -134,9 +142,9 @@ def test_per_key_limits_stay_until_they_are_removed() -> None:
         (PerKey(concurrency=0), "per_key"),
         (PerKey(concurrency=-1), "per_key"),
     ]:
-        with pytest.raises(RefusedError) as refused:
+        with pytest.raises(RefusedError) as rejection:
             app.queues.limit(name, per_key=bad)
-        assert refused.value.field == field
+        assert rejection.value.field == field
 
 
 def test_a_key_reaches_handlers_lists_and_schedules() -> None:
@@ -146,6 +154,8 @@ def test_a_key_reaches_handlers_lists_and_schedules() -> None:
 
     assert handle.result(timeout=60) == key
     assert app.submit("own_key", {}).result(timeout=60) is None
-    eventually("it is listed", lambda: [t.id for t in app.list(concurrency_key=key)] == [handle.id])
+    eventually(
+        "the task is listed", lambda: [t.id for t in app.list(concurrency_key=key)] == [handle.id]
+    )
     assert app.schedules.put(key, "@yearly", "own_key", concurrency_key=key).concurrency_key == key
     app.schedules.delete(key)

@@ -38,9 +38,9 @@ def test_a_stopping_worker_hands_a_task_back_between_steps(
         handle = task.submit(tmp_path)
         eventually("the first step runs", (tmp_path / "first").exists)
         worker.stop()
-        eventually("the worker is stopping", lambda: worker._identity.draining)
+        eventually("the worker is stopping", lambda: worker._registration.draining)
         (tmp_path / "continue").touch()
-        eventually("the run is over", lambda: handle.info().status != "running")
+        eventually("the task is no longer running", lambda: handle.info().status != "running")
         assert not (tmp_path / "second").exists()
         assert [step.name for step in handle.steps()] == ["first"]
 

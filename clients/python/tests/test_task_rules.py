@@ -65,10 +65,10 @@ def fail(kind: str) -> None:
 
 
 @app.task(soft_timeout=0.05)
-def clean_up(nap: float) -> str:
+def clean_up(interval: float) -> str:
     try:
         while True:
-            time.sleep(nap)
+            time.sleep(interval)
     except SoftTimeoutError:
         return "cleaned up"
 

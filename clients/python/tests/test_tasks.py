@@ -6,7 +6,18 @@ from typing import assert_type
 
 import pytest
 from conftest import WorkerProcess, eventually, http
-from handlers import add, app, block, greet, hold, spin, stumble, tell, turn, unusable
+from handlers import (
+    add,
+    app,
+    block,
+    fail_as,
+    greet,
+    hold,
+    report_progress,
+    spin,
+    switch_interval,
+    unusable,
+)
 
 from taskmesh import (
     App,
@@ -42,7 +53,7 @@ def test_many_tasks_are_submitted_and_awaited_with_asyncio() -> None:
 def test_a_task_is_still_a_function() -> None:
     assert add(1, b=2) == 3
     assert asyncio.run(greet("Ada")) == "Hello Ada"
-    tell()
+    report_progress()
     assert current_task().id == ""
 
 
@@ -55,18 +66,18 @@ def test_arguments_are_checked_on_submission_and_in_the_worker() -> None:
 
 
 def test_a_handler_can_request_or_prevent_a_retry() -> None:
-    patient = stumble.with_options(backoff=Backoff(delay=3600))
+    long_backoff = fail_as.with_options(backoff=Backoff(delay=3600))
 
-    assert patient.submit("later").result(timeout=60) == 2
+    assert long_backoff.submit("later").result(timeout=60) == 2
     with pytest.raises(TaskFailedError, match="NonRetryableError: never"):
-        patient.submit("for good").result(timeout=60)
+        long_backoff.submit("permanently").result(timeout=60)
 
 
 def test_an_exit_or_an_unusable_result_fails_only_the_attempt() -> None:
-    once = stumble.with_options(max_attempts=1)
+    once = fail_as.with_options(max_attempts=1)
 
     with pytest.raises(TaskFailedError, match=r"called sys\.exit\(3\)"):
-        once.submit("by exit").result(timeout=60)
+        once.submit("exit").result(timeout=60)
     with pytest.raises(TaskFailedError, match="UnusableResult"):
         unusable.submit().result(timeout=60)
 
@@ -76,11 +87,11 @@ def test_cancelling_a_task_stops_its_handler(
     worker: WorkerProcess, task: Task[[float], object]
 ) -> None:
     handle = task.submit(3600)
-    worker.says(f"began {handle.id}")
+    worker.wait_for_log(f"began {handle.id}")
 
     handle.cancel()
 
-    worker.says(f"stopped {handle.id}")
+    worker.wait_for_log(f"stopped {handle.id}")
     with pytest.raises(TaskFailedError) as failure:
         handle.result(timeout=60)
     assert failure.value.code == "cancelled"
@@ -91,7 +102,7 @@ def test_a_timeout_fails_the_attempt_and_stops_its_handler(worker: WorkerProcess
 
     with pytest.raises(TaskFailedError, match="did not finish within 100 ms"):
         handle.result(timeout=60)
-    worker.says(f"stopped {handle.id}")
+    worker.wait_for_log(f"stopped {handle.id}")
 
 
 def test_a_coroutine_that_blocks_its_loop_keeps_its_lease() -> None:
@@ -102,25 +113,27 @@ def test_a_coroutine_that_blocks_its_loop_keeps_its_lease() -> None:
 
 
 def test_progress_and_log_lines_are_reported() -> None:
-    handle = tell.submit()
+    handle = report_progress.submit()
     handle.result(timeout=60)
 
     assert eventually("progress is shown", lambda: handle.info().progress) == 40
-    (line,) = eventually("it is kept", lambda: http("GET", f"/tasks/{handle.id}/logs")["lines"])
+    (line,) = eventually(
+        "the log line is stored", lambda: http("GET", f"/tasks/{handle.id}/logs")["lines"]
+    )
     assert (line["level"], line["message"], line["fields"]) == ("warn", "half way", {"rows": 20})
 
 
 def test_a_rejected_submission_names_the_field() -> None:
-    with pytest.raises(RefusedError, match="priority must be 0 to 9") as refusal:
+    with pytest.raises(RefusedError, match="priority must be 0 to 9") as rejection:
         add.with_options(priority=10).submit(1)
-    assert (refusal.value.code, refusal.value.field) == ("invalid_field", "priority")
+    assert (rejection.value.code, rejection.value.field) == ("invalid_field", "priority")
     with pytest.raises(RefusedError, match="delay cannot be 'soon'"):
         app.submit("add", delay="soon")  # type: ignore[arg-type]
     with pytest.raises(RefusedError, match="data cannot be sent"):
         app.submit("add", {"a": object()})
-    with pytest.raises(RefusedError) as refusal:
+    with pytest.raises(RefusedError) as rejection:
         app.submit("no such type")
-    assert refusal.value.code == "unknown_type"
+    assert rejection.value.code == "unknown_type"
 
 
 def test_an_idempotency_key_returns_the_same_task() -> None:
@@ -141,4 +154,4 @@ def test_result_and_submit_time_out() -> None:
 
 
 def test_a_worker_shortens_the_gil_switch_interval() -> None:
-    assert turn.submit().result(timeout=60) < sys.getswitchinterval()
+    assert switch_interval.submit().result(timeout=60) < sys.getswitchinterval()

@@ -17,8 +17,8 @@ FOLDER = Path(os.environ.get("TASKMESH_TLS_FOLDER", "."))
 def test_an_application_authenticates_with_its_certificate() -> None:
     files = Tls(FOLDER / "ca.crt", FOLDER / "client.crt", FOLDER / "client.key")
 
-    for place in (FOLDER, files):
-        assert App(NODE, tls=place).submit("process", "hi").result(timeout=60) == {
+    for tls in (FOLDER, files):
+        assert App(NODE, tls=tls).submit("process", "hi").result(timeout=60) == {
             "output": "Processed: hi"
         }
     with pytest.raises(UnavailableError):
@@ -26,9 +26,9 @@ def test_an_application_authenticates_with_its_certificate() -> None:
 
 
 def test_the_error_names_a_missing_tls_file() -> None:
-    with pytest.raises(RefusedError, match=r"client\.crt|ca\.crt") as refused:
+    with pytest.raises(RefusedError, match=r"client\.crt|ca\.crt") as rejection:
         App("localhost:1", tls="nowhere").submit("process")
-    assert refused.value.field == "tls"
+    assert rejection.value.field == "tls"
 
 
 def issue(folder: Path, name: str, issuer: str | None, extensions: str) -> None:

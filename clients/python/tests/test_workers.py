@@ -12,51 +12,51 @@ from handlers import add, app, fork_and_wait, hold, hold_gil, ignore, map_in_pro
 from taskmesh import Handle, RefusedError, Worker
 
 
-def is_with(name: str, handle: Handle[int]) -> bool:
+def is_assigned_to(name: str, handle: Handle[int]) -> bool:
     """A read can lag behind the assignment that a worker has received."""
     return (handle.info().worker_id or "").startswith(f"{name}~")
 
 
 def test_tasks_of_a_killed_worker_run_elsewhere(tmp_path: Path) -> None:
-    with WorkerProcess(tmp_path / "doomed.log") as doomed:
+    with WorkerProcess(tmp_path / "killed.log") as killed:
         handle = hold.submit(3600)
-        doomed.says(f"began {handle.id}")
-        with WorkerProcess(tmp_path / "heir.log") as heir:
-            doomed.process.kill()
+        killed.wait_for_log(f"began {handle.id}")
+        with WorkerProcess(tmp_path / "successor.log") as successor:
+            killed.process.kill()
 
-            heir.says(f"began {handle.id}")
-            eventually("the heir has it", lambda: is_with("heir", handle))
+            successor.wait_for_log(f"began {handle.id}")
+            eventually("the successor owns the task", lambda: is_assigned_to("successor", handle))
             handle.cancel()
 
 
 def test_a_frozen_worker_stops_its_reassigned_task_when_it_resumes(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "frozen.log", "--lease", "3") as frozen:
         handle = hold.submit(3600)
-        frozen.says(f"began {handle.id}")
-        with WorkerProcess(tmp_path / "heir.log") as heir:
+        frozen.wait_for_log(f"began {handle.id}")
+        with WorkerProcess(tmp_path / "successor.log") as successor:
             frozen.process.send_signal(signal.SIGSTOP)
-            heir.says(f"began {handle.id}")
+            successor.wait_for_log(f"began {handle.id}")
             frozen.process.send_signal(signal.SIGCONT)
 
-            frozen.says(f"stopped {handle.id}")
-            eventually("the heir has it", lambda: is_with("heir", handle))
+            frozen.wait_for_log(f"stopped {handle.id}")
+            eventually("the successor owns the task", lambda: is_assigned_to("successor", handle))
             handle.cancel()
 
 
 def test_killing_the_leader_disrupts_neither_submissions_nor_running_tasks(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "worker.log") as worker:
         running = hold.submit(4)
-        worker.says(f"began {running.id}")
+        worker.wait_for_log(f"began {running.id}")
         leader = http("GET", "/cluster")["leader"]["id"]
 
-        async def submit_meanwhile() -> list[int]:
+        async def submit_during_kill() -> list[int]:
             kill = asyncio.to_thread(http, "POST", f"/chaos/nodes/{leader}", {"action": "kill"})
             submissions = asyncio.gather(*(add.asubmit(number) for number in range(50)))
             _, handles = await asyncio.gather(kill, submissions)
             return [await handle.aresult(timeout=60) for handle in handles]
 
         try:
-            assert sorted(asyncio.run(submit_meanwhile())) == list(range(1, 51))
+            assert sorted(asyncio.run(submit_during_kill())) == list(range(1, 51))
             running.result(timeout=60)
             assert running.info().attempts == 1
         finally:
@@ -81,38 +81,38 @@ def test_a_worker_in_an_applications_own_loop_exits_when_it_is_cancelled() -> No
 def test_a_stopping_worker_lets_its_tasks_finish(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "worker.log") as worker:
         handle = hold.submit(1)
-        worker.says(f"began {handle.id}")
+        worker.wait_for_log(f"began {handle.id}")
 
         worker.process.terminate()
 
         assert worker.process.wait(timeout=60) == 0
-        eventually("it is completed", lambda: handle.info().status == "completed")
+        eventually("the task has completed", lambda: handle.info().status == "completed")
 
 
 def test_a_function_that_ignores_cancellation_does_not_block_exit(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "stuck.log", "--stop-grace", "0") as stuck:
         handle = ignore.with_options(max_attempts=1).submit(3600)
-        stuck.says(f"began {handle.id}")
+        stuck.wait_for_log(f"began {handle.id}")
 
         stuck.process.terminate()
 
         assert stuck.process.wait(timeout=60) == 1
     # It was handed back, and waits for the next worker.
-    eventually("it is pending", lambda: handle.info().status == "pending")
+    eventually("the task is pending", lambda: handle.info().status == "pending")
     handle.cancel()
 
 
 def test_a_worker_that_the_mesh_rejects_exits_with_the_reason(tmp_path: Path) -> None:
-    refused = WorkerProcess(tmp_path / "refused.log", "--queues", "no name")
+    rejected = WorkerProcess(tmp_path / "rejected.log", "--queues", "no name")
 
-    assert refused.process.wait(timeout=60) == 1
-    assert "taskmesh: hello.queues must be" in refused.log.read_text()
+    assert rejected.process.wait(timeout=60) == 1
+    assert "taskmesh: hello.queues must be" in rejected.log.read_text()
 
 
 def test_holding_the_gil_restarts_nothing(tmp_path):
     with WorkerProcess(tmp_path / "worker.log") as worker:
         other = hold.submit(2)
-        worker.says(f"began {other.id}")
+        worker.wait_for_log(f"began {other.id}")
 
         assert hold_gil.submit(3).result(timeout=60) == 3
         other.result(timeout=60)
@@ -128,13 +128,13 @@ def test_a_task_can_use_multiprocessing(tmp_path, pool):
 
 def test_a_surviving_fork_does_not_delay_the_takeover(tmp_path):
     try:
-        with WorkerProcess(tmp_path / "doomed.log", "--lease", "3600") as doomed:
+        with WorkerProcess(tmp_path / "killed.log", "--lease", "3600") as killed:
             handle = fork_and_wait.submit(str(tmp_path / "done"))
-            doomed.says(f"began {handle.id}")
-            with WorkerProcess(tmp_path / "heir.log") as heir:
-                doomed.process.kill()
+            killed.wait_for_log(f"began {handle.id}")
+            with WorkerProcess(tmp_path / "successor.log") as successor:
+                killed.process.kill()
 
-                heir.says(f"began {handle.id}")
+                successor.wait_for_log(f"began {handle.id}")
                 handle.cancel()
     finally:
         (tmp_path / "done").touch()

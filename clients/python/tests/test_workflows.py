@@ -67,7 +67,7 @@ def test_middleware_sees_why_a_task_is_dead(
     file.touch()
     with taskmesh_mesh.run(app, pool=pool):
         dead = task.with_options(metadata={"errors": str(file)}).submit().wait(60)
-        assert eventually("reported", file.read_text).split() == [f"{seen}:True"]
+        assert eventually("the error is reported", file.read_text).split() == [f"{seen}:True"]
     assert (dead.status, dead.attempts) == ("dead", 1)
     assert stored in dead.error
 
@@ -102,7 +102,9 @@ class TestWithWorker:
 
     def test_a_suspension_waits_for_other_branches(self, file: Path) -> None:
         handle = tasks.branches.submit(file)
-        assert sorted(eventually("suspended", lambda: handle.info().suspension).events) == [
+        assert sorted(
+            eventually("the task is suspended", lambda: handle.info().suspension).events
+        ) == [
             "a",
             "b",
         ]
@@ -114,7 +116,7 @@ class TestWithWorker:
 
     def test_a_suspension_cannot_be_swallowed(self, file: Path) -> None:
         handle = tasks.swallow.submit(file)
-        eventually("suspended", lambda: handle.info().suspension)
+        eventually("the task is suspended", lambda: handle.info().suspension)
         handle.send_event("go", 1)
         assert handle.result(60) == 1
         assert not file.exists()
@@ -150,7 +152,7 @@ class TestWithWorker:
     def test_a_race_keeps_its_only_winner(self) -> None:
         handle = tasks.race.submit()
         handle.send_event("b", "b")
-        eventually("the race is over", lambda: "end" in [step.name for step in handle.steps()])
+        eventually("the race has finished", lambda: "end" in [step.name for step in handle.steps()])
         handle.send_event("a", "a")
         handle.send_event("end")
         assert handle.result(60) == ["b"]
@@ -177,7 +179,7 @@ class TestWithWorker:
         parent.retry()
         assert parent.result(60) == [1, 2, 3]
 
-    def test_a_retried_dependant_reads_the_result(self, file: Path) -> None:
+    def test_a_retried_dependent_reads_the_result(self, file: Path) -> None:
         first = tasks.read.submit(file)
         second = tasks.collect.with_options(after=[first]).submit()
         assert second.wait(60).status == "cancelled"

@@ -15,7 +15,7 @@ from scripted_leader import Leader
 from taskmesh import App, RefusedError, Submission, UnavailableError
 from taskmesh.batcher import ITEM_CREDIT_BYTES, MAX_CALLS_IN_FLIGHT
 from taskmesh.channel import Channels
-from taskmesh.connection import Connection, within
+from taskmesh.connection import Connection, with_timeout
 from taskmesh.delivery import Delivery, current_delivery
 from taskmesh.gen.steps_pb2 import StepWrite
 from taskmesh.gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResult
@@ -63,25 +63,25 @@ def write(connection: Connection, *items: SubmitTaskRequest | StepWrite) -> Futu
             connection.record_step(item) if isinstance(item, StepWrite) else connection.submit(item)
             for item in items
         )
-        timed = (within(connection.timeout, call) for call in calls)
+        timed = (with_timeout(connection.timeout, call) for call in calls)
         return await asyncio.gather(*timed, return_exceptions=True)
 
     return connection.background.start(write_all())
 
 
-def await_slow_call(leader: Leader, looks: int = 1) -> None:
-    """Waits until the client, which has no response yet, has looked for a new leader."""
+def await_slow_call(leader: Leader, cluster_queries: int = 1) -> None:
+    """Waits until the client, which has no response yet, has queried for a new leader."""
     eventually("a call arrives", lambda: leader.held)
-    expected = leader.looks + looks
-    eventually("the client looks for a new leader", lambda: leader.looks >= expected)
+    expected = leader.cluster_queries + cluster_queries
+    eventually("the client queries for a new leader", lambda: leader.cluster_queries >= expected)
 
 
 def test_a_slow_leader_receives_a_call_once(leader: Leader, connect: Connect) -> None:
-    leader.holds = True
+    leader.is_holding = True
     outcomes = write(connect(), item := task())
 
     # Longer than the timeout of a unary attempt.
-    await_slow_call(leader, looks=3)
+    await_slow_call(leader, cluster_queries=3)
     leader.release()
 
     assert outcomes.result(WAIT_SECONDS)[0].task.id == item.id
@@ -89,7 +89,7 @@ def test_a_slow_leader_receives_a_call_once(leader: Leader, connect: Connect) ->
 
 
 def test_a_new_leader_receives_the_same_task(leader: Leader, successor: Leader) -> None:
-    leader.holds, successor.leader_address = True, leader.address
+    leader.is_holding, successor.leader_address = True, leader.address
     app = App(nodes=[leader.address, successor.address], timeout=WAIT_SECONDS)
 
     async def submit_during_election():
@@ -115,11 +115,11 @@ def test_a_new_leader_receives_the_same_task(leader: Leader, successor: Leader) 
 def test_a_call_is_resent_if_its_stream_ends(
     leader: Leader, connect: Connect, status: grpc.StatusCode | None
 ) -> None:
-    leader.holds = True
+    leader.is_holding = True
     outcomes = write(connect(), item := task())
     eventually("the call arrives", lambda: leader.held)
 
-    leader.holds = False
+    leader.is_holding = False
     leader.streams[0].outbox.put(status)
 
     assert outcomes.result(WAIT_SECONDS)[0].task.id == item.id
@@ -128,7 +128,7 @@ def test_a_call_is_resent_if_its_stream_ends(
 
 
 def test_a_rejected_call_fails_with_its_problem(leader: Leader, connect: Connect) -> None:
-    leader.holds = True
+    leader.is_holding = True
     outcomes = write(connect(), task())
     (call,) = eventually("the call arrives", lambda: leader.held)
 
@@ -148,7 +148,7 @@ def test_writes_in_flight_stay_within_the_credit(
 
     leader.credit_bytes, connection = 32 * 1024, connect()
     write(connection, item(0)).result(WAIT_SECONDS)
-    leader.holds = True
+    leader.is_holding = True
 
     outcomes = write(connection, *map(item, range(200)))
     await_slow_call(leader)
@@ -179,13 +179,13 @@ def test_writes_to_a_mesh_that_is_down_are_not_accepted(leader: Leader) -> None:
 
 def test_a_submission_that_timed_out_unsent_is_never_sent(leader: Leader, connect: Connect) -> None:
     connection = connect()
-    late, patient = task("1"), task("2")
+    expired, timely = task("1"), task("2")
 
     async def submit_both() -> None:
         delivery = Delivery()
         current_delivery.set(delivery)
-        first = asyncio.create_task(connection.submit(late))
-        second = asyncio.create_task(connection.timed(connection.submit(patient)))
+        first = asyncio.create_task(connection.submit(expired))
+        second = asyncio.create_task(connection.timed(connection.submit(timely)))
         delivery.has_timed_out = True
         with pytest.raises(UnavailableError, match="not accepted"):
             await first
@@ -197,7 +197,7 @@ def test_a_submission_that_timed_out_unsent_is_never_sent(leader: Leader, connec
 
 
 def test_a_write_that_waits_too_long_is_not_accepted(leader: Leader, connect: Connect) -> None:
-    leader.holds, connection = True, connect(timeout=3)
+    leader.is_holding, connection = True, connect(timeout=3)
     # It exceeds the credit, so it is sent alone.
     large = task("1" * 300_000)
 
@@ -212,12 +212,12 @@ def test_a_write_that_waits_too_long_is_not_accepted(leader: Leader, connect: Co
 
 
 def test_a_cancelled_write_is_not_sent(leader: Leader, connect: Connect) -> None:
-    leader.holds, connection = True, connect()
+    leader.is_holding, connection = True, connect()
     write(connection, first := task(concurrency_key="a"))
     eventually("the call arrives", lambda: leader.held)
 
     with pytest.raises(TimeoutError):
-        connection.run(within(0.01, connection.submit(task(concurrency_key="a"))))
+        connection.run(with_timeout(0.01, connection.submit(task(concurrency_key="a"))))
     leader.release()
 
     write(connection, last := task(concurrency_key="a")).result(WAIT_SECONDS)
@@ -228,7 +228,7 @@ def test_a_cancelled_write_is_not_sent(leader: Leader, connect: Connect) -> None
 def test_a_key_or_a_task_is_in_one_call_at_a_time(
     leader: Leader, connect: Connect, kind: str
 ) -> None:
-    leader.holds = True
+    leader.is_holding = True
     items = [
         task(n, concurrency_key="a") if kind == "items" else StepWrite(task_id="a", name=str(n))
         for n in range(1_000)
@@ -324,18 +324,18 @@ app.submit("test", {})
 def test_a_process_forks_and_exits_with_an_open_stream(leader: Leader, prelude: str) -> None:
     command = [sys.executable, "-Wignore::DeprecationWarning", "-c", prelude + EXIT, leader.address]
 
-    ended = subprocess.run(
+    result = subprocess.run(
         command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False
     )
 
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert (result.returncode, result.stderr) == (0, "")
     parent, child, _ = senders = [call.request.sender for call in leader.calls]
     assert senders == [parent, child, parent] != [parent] * 3
     assert not any(call.request.resend for call in leader.calls)
 
 
 def test_a_rate_limit_delays_the_calls_of_a_split_batch(leader, connect):
-    leader.holds = True
+    leader.is_holding = True
     outcomes = write(connect(), *(task(number) for number in range(1_000)))
     eventually("a call arrives", lambda: leader.held)
 

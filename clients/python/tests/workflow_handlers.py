@@ -17,7 +17,7 @@ from taskmesh import App, CurrentTask, NonRetryableError, RetryAfterError, Submi
 app = App()
 
 
-def note(file: Path, word: str) -> UUID:
+def record_effect(file: Path, word: str) -> UUID:
     with file.open("a") as output:
         output.write(f"{word}\n")
     return uuid4()
@@ -30,7 +30,7 @@ def report(task: CurrentTask) -> Iterator[None]:
     except Exception as error:
         if file := task.metadata.get("errors"):
             is_final = task.is_last_attempt or isinstance(error, NonRetryableError)
-            note(Path(file), f"{type(error).__name__}:{is_final}")
+            record_effect(Path(file), f"{type(error).__name__}:{is_final}")
 
 
 @app.client_middleware
@@ -53,15 +53,15 @@ def read(file: Path) -> str:
 def order(file: Path) -> tuple[UUID, Decimal]:
     ctx = current_task()
     if not file.exists():
-        note(file, "snooze")
+        record_effect(file, "snooze")
         ctx.snooze(0.001)
-    reservation = ctx.step("reserve", note, file, "reserve")
+    reservation = ctx.step("reserve", record_effect, file, "reserve")
     assert isinstance(reservation, UUID)
     ctx.sleep("pause", 0.001)
     assert ctx.wait_for_event("never", 0.001, "late") == "late"
     double.submit(ctx.wait_for_event("price", type=Decimal) + 1)
     (child,) = ctx.wait_for_children().results()
-    ctx.step("ship", note, file, "ship")
+    ctx.step("ship", record_effect, file, "ship")
     return reservation, child.result + 1
 
 
@@ -69,15 +69,15 @@ def order(file: Path) -> tuple[UUID, Decimal]:
 async def async_order(file: Path) -> tuple[UUID, Decimal]:
     ctx = current_task()
     if not await asyncio.to_thread(file.exists):
-        note(file, "snooze")
+        record_effect(file, "snooze")
         await ctx.asnooze(0.001)
-    reservation = await ctx.astep("reserve", note, file, "reserve")
+    reservation = await ctx.astep("reserve", record_effect, file, "reserve")
     assert isinstance(reservation, UUID)
     await ctx.asleep("pause", 0.001)
     assert await ctx.await_for_event("never", 0.001, "late") == "late"
     await double.asubmit(await ctx.await_for_event("price", type=Decimal) + 1)
     (child,) = [one async for one in (await ctx.await_for_children()).results()]
-    await ctx.astep("ship", note, file, "ship")
+    await ctx.astep("ship", record_effect, file, "ship")
     return reservation, child.result + 1
 
 
@@ -86,7 +86,7 @@ async def branches(file: Path) -> None:
     ctx = current_task()
 
     async def slow(word: str) -> None:
-        note(file, word)
+        record_effect(file, word)
         await asyncio.sleep(0.05)
 
     async with asyncio.TaskGroup() as group:
@@ -101,7 +101,7 @@ def swallow(file: Path) -> Any:
     with suppress(BaseException):
         return current_task().wait_for_event("go")
     with suppress(BaseException):
-        current_task().step("wrong", note, file, "wrong")
+        current_task().step("wrong", record_effect, file, "wrong")
     return "swallowed"
 
 

@@ -35,12 +35,12 @@ from .handle import Handle
 from .listing import Listing
 from .middleware import Chain
 from .option_values import warn_caller
-from .options import UNKNOWN_OPTION, Options, Submission, each
+from .options import UNKNOWN_OPTION, Options, Submission, as_sequence
 from .queues import Queues
 from .round_trip import FOR_PYTHON, encode_as
 from .schedules import Schedules
-from .search import Selection, change_tasks, filter_of, selected, tasks_like
-from .soft_timeout import limit_coroutine, limit_function
+from .search import Selection, change_tasks, filter_of, list_tasks, strict_filter_of
+from .soft_timeout import run_coroutine_with_limit, run_function_with_limit
 from .submitting import GROUP_SIZE, Group, Outgoing, SubmissionOutcome
 from .task_info import Duration, Key, Status, TaskInfo, seconds_of
 from .tls import Tls
@@ -272,14 +272,16 @@ class App:
             "since": since,
             "until": until,
         }
-        return tasks_like(self.connection, filter_of(filters), order)
+        return list_tasks(self.connection, filter_of(filters), order)
 
     def find(self, **filters: Unpack[Selection]) -> TaskInfo | None:
         """Returns the newest task that matches, such as `unique_key="order-17"`, if any."""
-        return next(iter(tasks_like(self.connection, selected(filters), page_size=1)), None)
+        return next(iter(list_tasks(self.connection, strict_filter_of(filters), page_size=1)), None)
 
     async def afind(self, **filters: Unpack[Selection]) -> TaskInfo | None:
-        return await anext(aiter(tasks_like(self.connection, selected(filters), page_size=1)), None)
+        return await anext(
+            aiter(list_tasks(self.connection, strict_filter_of(filters), page_size=1)), None
+        )
 
     def cancel_many(
         self, *, dry_run: bool = False, descendants: bool = False, **filters: Unpack[Selection]
@@ -329,7 +331,7 @@ class App:
         :param last_event_id: resume after the change with this `event_id`; default: start now
         """
         request = WatchTasksRequest()
-        filters: dict[str, Any] = {"ids": each(ids), "type": type, "queue": queue}
+        filters: dict[str, Any] = {"ids": as_sequence(ids), "type": type, "queue": queue}
         for name, value in filters.items():
             with converting(name, value, "a list of task IDs" if name == "ids" else "a string"):
                 request.MergeFrom(WatchTasksRequest(**{name: value}))
@@ -498,7 +500,7 @@ class Task(Generic[P, R]):
         """
         try:
             if data is None or isinstance(data, dict):
-                args, kwargs = self._split(self._restored(data or {}))
+                args, kwargs = self._split_arguments(self._restore_arguments(data or {}))
                 return functools.partial(self.function, *args, **kwargs)
             (name,) = self._signature.bind(data).arguments
             return functools.partial(self.function, restore(data, self._annotation(name), name))
@@ -508,18 +510,22 @@ class Task(Generic[P, R]):
     def _call(self, current: CurrentTask) -> Any:
         """Calls a `def` handler with the data of the running task."""
         call = self.bind(current.data)
-        return call() if self.soft_timeout is None else limit_function(self.soft_timeout, call)
+        return (
+            call()
+            if self.soft_timeout is None
+            else run_function_with_limit(self.soft_timeout, call)
+        )
 
     async def _acall(self, current: CurrentTask) -> Any:
         work: Any = self.bind(current.data)()
         return await (
-            work if self.soft_timeout is None else limit_coroutine(self.soft_timeout, work)
+            work if self.soft_timeout is None else run_coroutine_with_limit(self.soft_timeout, work)
         )
 
     def _signature_of(self, function: Callable[..., Any]) -> inspect.Signature:
         return inspect.signature(function)
 
-    def _split(self, data: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    def _split_arguments(self, data: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         """Passes by position only the arguments that cannot be passed by keyword."""
         if not self._positional_only and EXTRA_ARGUMENTS not in data:
             return [], data
@@ -533,10 +539,10 @@ class Task(Generic[P, R]):
             raise TypeError(f"missing a required argument: {names[len(args)]!r}")
         return args + extra, kwargs
 
-    def _restored(self, data: dict[str, Any]) -> dict[str, Any]:
+    def _restore_arguments(self, data: dict[str, Any]) -> dict[str, Any]:
         types = self._last_types
         if types is None or types.keys() != data.keys():
-            args, kwargs = self._split(data)
+            args, kwargs = self._split_arguments(data)
             self._signature.bind(*args, **kwargs)
             types = {key: self._parameter_type(key) for key in data}
             self._last_types = types
@@ -570,10 +576,10 @@ class Task(Generic[P, R]):
         return data | kwargs
 
 
-def error_types(field: str, given: Any) -> tuple[type[BaseException], ...]:
-    types = tuple(given) if isinstance(given, list | tuple | set | frozenset) else (given,)
+def error_types(field: str, value: Any) -> tuple[type[BaseException], ...]:
+    types = tuple(value) if isinstance(value, list | tuple | set | frozenset) else (value,)
     if not all(isinstance(one, type) and issubclass(one, BaseException) for one in types):
-        raise invalid(field, f"must be exception classes, such as (OSError,), not {given!r}")
+        raise invalid(field, f"must be exception classes, such as (OSError,), not {value!r}")
     return types
 
 

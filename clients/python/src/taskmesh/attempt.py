@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from .app import App, Task
-from .current_task import CurrentTask, Link, ObservedTask, plain, running
+from .current_task import CurrentTask, Link, ObservedTask, running, sanitize_text
 from .error_details import details_of
 from .errors import (
     NonRetryableError,
@@ -39,9 +39,9 @@ from .values import native_json
 
 logger = logging.getLogger(__package__)
 
-MOST_RESULT_BYTES = 1_048_576
+MAX_RESULT_BYTES = 1_048_576
 #: The mesh's maximum retry delay: one day, in seconds.
-LONGEST_RETRY = 86_400
+MAX_RETRY_DELAY_SECONDS = 86_400
 
 #: One field of a TaskReport: `result`, `failure`, `suspended` or `handed_back`.
 Outcome = dict[str, Any]
@@ -66,9 +66,9 @@ class Attempt:
         on_finish: Callable[[Attempt], object],
     ) -> None:
         self.assigned = assigned
-        self.current = current_of(assigned)
+        self.current = current_task_of(assigned)
         self.outcome: Outcome | None = None
-        #: Set when the attempt finishes here, and kept until the log confirms that.
+        #: Set when the attempt finishes on this worker, and kept until the log confirms it.
         self.report: TaskReport | None = None
         #: Set by a runner that can stop the handler.
         self.interrupt: Callable[[], None] | None = None
@@ -78,7 +78,7 @@ class Attempt:
         #: Set when the attempt is dispatched to a runner.
         self.permit: Permit | None = None
         #: A timeout in an ordered key, which is reported once the handler has returned.
-        self.held_failure: Outcome | None = None
+        self.delayed_failure: Outcome | None = None
         self._deferrals = 0
         self.is_dispatched = self.is_stopped = False
         #: Reported to the mesh if the handler stops because the lease was lost.
@@ -88,7 +88,7 @@ class Attempt:
         self._lock = threading.Lock()
         self._started_at_ms = 0
         #: By the monotonic clock.
-        self._began = self._finished = 0.0
+        self._started_at = self._finished_at = 0.0
 
     def __str__(self) -> str:
         return describe(self.assigned)
@@ -99,7 +99,7 @@ class Attempt:
 
     @property
     def elapsed_seconds(self) -> float:
-        return (self._finished or time.monotonic()) - self._began
+        return (self._finished_at or time.monotonic()) - self._started_at
 
     @property
     def is_returnable(self) -> bool:
@@ -121,7 +121,7 @@ class Attempt:
             if self.permit is not None and time.monotonic() >= self.permit.starts_until:
                 self.finish({"handed_back": UNSTARTED})
                 return False
-            self._started_at_ms, self._began = now_ms(), time.monotonic()
+            self._started_at_ms, self._started_at = now_ms(), time.monotonic()
         self._on_begin(self)
         return True
 
@@ -135,14 +135,14 @@ class Attempt:
         """The runner had no permit, so the attempt waits to be dispatched again."""
         self.outcome = self.interrupt = None
         self.is_dispatched = False
-        self._finished = 0.0
+        self._finished_at = 0.0
         self._deferrals += 1
 
     def finish(self, outcome: Outcome) -> None:
         if outcome.get("handed_back") == UNSTARTED:
             # A pool process checks the start limit again, after `begin`.
             self._started_at_ms = 0
-        self._finished = time.monotonic()
+        self._finished_at = time.monotonic()
         self.outcome = outcome
         self._on_finish(self)
 
@@ -163,22 +163,22 @@ class Attempt:
         if interrupt is not None:
             interrupt()
 
-    def end(self, **outcome: Any) -> TaskReport:
-        """:param outcome: `result`, `failure`, `suspended` or `handed_back`"""
+    def create_report(self, **outcome: Any) -> TaskReport:
+        """Sets `report`. The outcome is `result`, `failure`, `suspended` or `handed_back`."""
         # Use the monotonic duration, in case the wall clock changed during the attempt.
-        took_ms = round(self.elapsed_seconds * 1000)
-        was_run = self._started_at_ms != 0
+        duration_ms = round(self.elapsed_seconds * 1000)
+        has_started = self._started_at_ms != 0
         self.report = TaskReport(
             task_id=self.assigned.task_id,
             fence=self.assigned.fence,
             started_at_ms=self._started_at_ms,
-            finished_at_ms=self._started_at_ms + took_ms if was_run else now_ms(),
+            finished_at_ms=self._started_at_ms + duration_ms if has_started else now_ms(),
             **outcome,
         )
         return self.report
 
 
-def current_of(assigned: TaskToRun) -> ObservedTask:
+def current_task_of(assigned: TaskToRun) -> ObservedTask:
     return ObservedTask(
         id=assigned.task_id,
         name=assigned.type,
@@ -204,11 +204,11 @@ def describe(assigned: TaskToRun) -> str:
 async def prepare_coroutine(
     task: Task[..., Any], assigned: TaskToRun, current: ObservedTask
 ) -> None:
-    """Reads a resumed task's steps. Nothing may be awaited between a start's check and the call."""
+    """Reads a resumed task's steps now, as nothing may be awaited after `Attempt.begin`."""
     run = start_run(task, assigned, current)
     if assigned.resumed:
         with suppress(TaskmeshError):
-            await run.arun(current._mesh.steps.log.load())
+            await run.arun(current._worker_link.steps.log.load())
 
 
 async def run_coroutine(task: Task[..., Any], current: ObservedTask) -> Outcome:
@@ -218,7 +218,7 @@ async def run_coroutine(task: Task[..., Any], current: ObservedTask) -> Outcome:
     except (KeyboardInterrupt, GeneratorExit):
         raise
     except BaseException as error:
-        return outcome_of_run(current._mesh.run, current, error)
+        return outcome_of_run(current._worker_link.run, current, error)
 
 
 def run_function(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Outcome:
@@ -232,10 +232,15 @@ def run_function(task: Task[..., Any], assigned: TaskToRun, current: ObservedTas
 
 async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
     """Runs the middleware and the handler, and then lets their steps commit."""
-    link, run = current._mesh, current._mesh.run
-    run.own_current_task()
+    link, run = current._worker_link, current._worker_link.run
+    run.attach_current_task()
     try:
-        with running(current), task.app._worker_chain.around(current), ReportedError(current), run:
+        with (
+            running(current),
+            task.app._worker_chain.around(current),
+            HandlerErrorScope(current),
+            run,
+        ):
             if run.assigned.resumed:
                 # Otherwise a short timer could beat a stored outcome that is still being read.
                 # The handler's first step or wait reports any error.
@@ -244,15 +249,15 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
             return result_of(task, await task._acall(current))
     finally:
         try:
-            ended = time.monotonic()
-            while run.has_steps_to_drain(ended):
+            ended_at = time.monotonic()
+            while run.has_steps_to_drain(ended_at):
                 with suppress(asyncio.CancelledError):
                     await asyncio.sleep(DRAIN_SECONDS)
-            if steps := link.used_steps:
+            if steps := link.steps_if_used:
                 with suppress(asyncio.CancelledError):
                     if steps.needs_probe:
                         await aprobe(current, lambda: task.bind(current.data)())
-                    with last_markers(run, steps):
+                    with final_marker_flush(run, steps):
                         if steps.log.needs_flush:
                             await run.connection.background.arun(steps.log.flush_markers())
         finally:
@@ -260,19 +265,24 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
 
 
 def call_function(task: Task[..., Any], current: CurrentTask) -> str:
-    link, run = current._mesh, current._mesh.run
+    link, run = current._worker_link, current._worker_link.run
     try:
-        with running(current), task.app._worker_chain.around(current), ReportedError(current), run:
+        with (
+            running(current),
+            task.app._worker_chain.around(current),
+            HandlerErrorScope(current),
+            run,
+        ):
             return result_of(task, task._call(current))
     finally:
         try:
-            ended = time.monotonic()
-            while run.has_steps_to_drain(ended):
+            ended_at = time.monotonic()
+            while run.has_steps_to_drain(ended_at):
                 time.sleep(DRAIN_SECONDS)
-            if steps := link.used_steps:
+            if steps := link.steps_if_used:
                 if steps.needs_probe:
                     probe(current, lambda: task.bind(current.data)())
-                with last_markers(run, steps):
+                with final_marker_flush(run, steps):
                     if steps.log.needs_flush:
                         run.connection.background.run(steps.log.flush_markers())
         finally:
@@ -280,10 +290,10 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
 
 
 @contextmanager
-def last_markers(run: Run, steps: Steps) -> Iterator[None]:
+def final_marker_flush(run: Run, steps: Steps) -> Iterator[None]:
     """Encloses the run's last write to the log."""
     is_waiting = run.suspension is not None and not run.suspension.HasField("snooze_ms")
-    if is_waiting and run.has_cut_off_thread:
+    if is_waiting and run.has_interrupted_thread:
         steps.suspender.plan_revisit()
     try:
         yield
@@ -295,7 +305,7 @@ def last_markers(run: Run, steps: Steps) -> Iterator[None]:
             raise
 
 
-class ReportedError:
+class HandlerErrorScope:
     """Encloses a handler, so that middleware sees the error that decides the task's outcome."""
 
     def __init__(self, current: CurrentTask) -> None:
@@ -307,7 +317,7 @@ class ReportedError:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if self._current._timeout is not None:
             raise self._current._timeout
-        if steps := self._current._mesh.used_steps:
+        if steps := self._current._worker_link.steps_if_used:
             steps.finish(error)
         if isinstance(error, BaseExceptionGroup) and error.subgroup(NonRetryableError):
             raise NonRetryableError(message_of(error)) from error
@@ -317,7 +327,7 @@ def notify_middleware(app: App, assigned: TaskToRun, error: Exception) -> None:
     """Raises the error in the worker's own middleware, because the pool process has died."""
 
     def notify() -> None:
-        current = current_of(assigned)
+        current = current_task_of(assigned)
         start_run(app._handler(assigned.type), assigned, current).close()
         with suppress(type(error)), running(current), app._worker_chain.around(current):
             raise error
@@ -340,7 +350,7 @@ def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Out
     if run.is_superseded:
         return {"handed_back": LEASE_EXPIRED}
     outcome = outcome_of(error)
-    steps = current._mesh.used_steps
+    steps = current._worker_link.steps_if_used
     if (steps and steps.failures.is_final) or not is_retryable(error, current._retry_on):
         outcome["failure"].retryable = False
     if not current.saw_cancellation and current._timeout is None:
@@ -349,7 +359,7 @@ def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Out
 
 
 def log_failure(assigned: TaskToRun, failed: TaskFailure, error: BaseException | None) -> None:
-    """Error trackers report the level ERROR, so it is reserved for tasks that become dead."""
+    """Error trackers alert on level ERROR, so it is reserved for tasks that become dead."""
     is_final = not failed.retryable or assigned.attempt >= assigned.max_attempts
     # A broken log handler must not prevent the report.
     with suppress(Exception):
@@ -364,8 +374,8 @@ def log_failure(assigned: TaskToRun, failed: TaskFailure, error: BaseException |
         )
 
 
-def failed_outside_handler(assigned: TaskToRun, name: str, message: str, **more: Any) -> Outcome:
-    failed = failure(name, message, **more)
+def failed_outside_handler(assigned: TaskToRun, name: str, message: str, **options: Any) -> Outcome:
+    failed = failure(name, message, **options)
     log_failure(assigned, failed, None)
     return {"failure": failed}
 
@@ -376,13 +386,13 @@ def result_of(task: Task[..., Any], value: Any) -> str:
         size = len(text.encode())
     except (TypeError, ValueError, RecursionError) as error:
         raise UnusableResult(f"the handler's result is not JSON-serializable: {error}") from None
-    if size > MOST_RESULT_BYTES:
+    if size > MAX_RESULT_BYTES:
         raise UnusableResult(f"the handler's result is {size} bytes of JSON; the limit is 1 MiB")
     return text
 
 
 def converted_result(task: Task[..., Any], value: Any) -> str:
-    """A change is only logged, because the task's work is done."""
+    """A lossy conversion is only logged, because the handler has already done its work."""
     text, change = encode_as(value, task._annotation("return"), "result", FOR_ANY_READER)
     if change:
         warn_once(f"{task.name}: {change.message}")
@@ -418,13 +428,15 @@ def failure_of(error: BaseException) -> TaskFailure:
     if (details := details_of(error)) is not None:
         failed.error.details.CopyFrom(details)
     if delays := [one.seconds for one in leaves_of(error) if isinstance(one, RetryAfterError)]:
-        failed.retry_after_ms = round(1000 * min(max(0, *delays), LONGEST_RETRY))
+        failed.retry_after_ms = round(1000 * min(max(0, *delays), MAX_RETRY_DELAY_SECONDS))
     return failed
 
 
-def failure(name: str, message: str, *, stack: str = "", **more: bool) -> TaskFailure:
-    told = TaskError(name=name[:128], message=plain(message, 4_096), stack=plain(stack, 8_192))
-    return TaskFailure(error=told, **{"retryable": True, **more})
+def failure(name: str, message: str, *, stack: str = "", **options: bool) -> TaskFailure:
+    details = TaskError(
+        name=name[:128], message=sanitize_text(message, 4_096), stack=sanitize_text(stack, 8_192)
+    )
+    return TaskFailure(error=details, **{"retryable": True, **options})
 
 
 def now_ms() -> int:

@@ -1,7 +1,7 @@
 """Combines writes into calls, and keeps them within the credit that the leader grants.
 
-A lone write is sent in the next iteration of the loop. The excess waits here, where it costs the
-mesh nothing. Used only in the background loop.
+Credit is the number of bytes that may be in flight. A single write is sent in the next iteration of
+the loop. Writes beyond the credit wait here. Used only in the background loop.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Result = TypeVar("Result")
 KIB = 1_024
 #: What an item counts against the credit, in addition to its size.
 ITEM_CREDIT_BYTES = KIB
-#: Until the first response.
+#: Applies until the first response.
 INITIAL_CREDIT_BYTES = 256 * KIB
 #: For a mesh that predates credit.
 DEFAULT_CREDIT_BYTES = 4_096 * KIB
@@ -36,7 +36,7 @@ MAX_CALLS_IN_FLIGHT = 4
 #: Writes that may wait for credit. Further ones are rejected as "overloaded".
 MAX_WAITING_ITEMS = 50_000
 MAX_WAITING_BYTES = 128 * KIB * KIB
-#: The part of its time that a write may spend waiting here. The rest is for the leader's queue.
+#: The share of its timeout that a write may spend here. The rest is for the leader's queue.
 MAX_WAIT_SHARE = 0.75
 #: A call has the deadline of its oldest write, so much younger ones go into the next call.
 MAX_AGE_GAP_SECONDS = 1.0
@@ -111,7 +111,7 @@ class Batcher(Generic[Item, Result]):
         self._keys_in_flight: set[str] = set()
         self._is_scheduled = False
         #: Whether the latest call had to leave writes for the next one.
-        self._left_more = False
+        self._has_leftover_writes = False
         self._expiry: asyncio.TimerHandle | None = None
 
     def add(self, item: Item, key: str = "") -> asyncio.Future[Result]:
@@ -137,13 +137,13 @@ class Batcher(Generic[Item, Result]):
         if self._expires:
             self._reject_expired()
         while self._waiting and len(self._calls) < MAX_CALLS_IN_FLIGHT:
-            writes, credit_bytes = self._take()
+            writes, credit_bytes = self._take_batch()
             if not writes:
                 break
             keys = {write.key for write in writes if write.key}
             self._keys_in_flight |= keys
-            is_split = self._left_more or bool(self._waiting)
-            self._left_more = bool(self._waiting)
+            is_split = self._has_leftover_writes or bool(self._waiting)
+            self._has_leftover_writes = bool(self._waiting)
             self._calls[asyncio.create_task(self._call(writes, keys, is_split))] = credit_bytes
         if self._expires and self._waiting and self._expiry is None:
             expires_at = self._waiting[0].added_at + self._max_wait
@@ -155,11 +155,11 @@ class Batcher(Generic[Item, Result]):
 
     def _reject_expired(self) -> None:
         """Unlike the caller's own timeout, this error guarantees that nothing was sent."""
-        added_by = self._now() - self._max_wait
-        while self._waiting and self._waiting[0].added_at <= added_by:
+        cutoff = self._now() - self._max_wait
+        while self._waiting and self._waiting[0].added_at <= cutoff:
             self._pop().settle(overloaded(f"it waited {self._max_wait:g} s behind other writes"))
 
-    def _take(self) -> tuple[list[Write[Item, Result]], int]:
+    def _take_batch(self) -> tuple[list[Write[Item, Result]], int]:
         """A call takes half of the credit, so that the next one can follow before its response."""
         max_bytes = min(self._max_call_bytes, self._credit_bytes // 2)
         free_bytes = self._credit_bytes - sum(self._calls.values())
@@ -193,7 +193,7 @@ class Batcher(Generic[Item, Result]):
         waited = self._now() - writes[0].added_at if self._expires else 0.0
         batch = Batch([write.item for write in writes], self._sender, self._retry_for - waited)
         try:
-            await self._send_fitting(writes, batch, is_split)
+            await self._send_or_split(writes, batch, is_split)
         finally:
             self._keys_in_flight -= keys
             if call := asyncio.current_task():
@@ -201,14 +201,14 @@ class Batcher(Generic[Item, Result]):
         if self._waiting:
             self._schedule()
 
-    async def _send_fitting(
+    async def _send_or_split(
         self, writes: list[Write[Item, Result]], batch: Batch[Item], is_split: bool
     ) -> None:
         """Settles the writes. If a proxy rejects them as too large, they are sent in halves."""
-        ends_at = self._now() + batch.retry_for
+        deadline = self._now() + batch.retry_for
         batch = replace(batch, deliveries=[write.delivery for write in writes])
         try:
-            response = await (self._send_paced(batch) if is_split else self._send(batch))
+            response = await (self._send_with_rate_limit(batch) if is_split else self._send(batch))
             self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES
             self._max_call_bytes = min(MAX_CALL_BYTES, int(self._max_call_bytes * CALL_GROWTH))
             for write, outcome in zip(writes, response.outcomes, strict=True):
@@ -226,11 +226,11 @@ class Batcher(Generic[Item, Result]):
         middle = len(writes) // 2
         for half in (writes[:middle], writes[middle:]):
             items = [write.item for write in half]
-            part = Batch(items, batch.sender, ends_at - self._now(), was_sent=True)
-            await self._send_fitting(half, part, is_split=True)
+            part = Batch(items, batch.sender, deadline - self._now(), was_sent=True)
+            await self._send_or_split(half, part, is_split=True)
 
-    async def _send_paced(self, batch: Batch[Item]) -> BatchResponse[Result]:
-        """Rate limits count calls. The caller did not choose to make several, so these wait."""
+    async def _send_with_rate_limit(self, batch: Batch[Item]) -> BatchResponse[Result]:
+        """Waits out a rate limit, which counts calls: the caller did not ask for the split."""
         while True:
             try:
                 return await self._send(batch)

@@ -49,7 +49,7 @@ class Branch:
         self.has_cancelled = False
         #: Whether its task has raised an exception.
         self.has_failed = False
-        #: Whether an ancestor had left a call behind when it started this branch.
+        #: Whether an ancestor had an open or cancelled call when it started this branch.
         self.follows_race: bool = parent is not None and parent.has_raced
         #: Its pending timers other than sleeps, and those of its ancestors when they started it.
         self.timeouts: dict[str, Timer] = {} if parent is None else parent.timeouts.copy()
@@ -85,13 +85,13 @@ class Timer(asyncio.TimerHandle):
     ) -> None:
         super().__init__(when, callback, args, loop, context)
         self.branch, self.loop = branch, loop
-        #: The code that has set it. The key omits the line, which a deploy would change.
+        #: The code that set the timer. The key omits the line, which a deploy would change.
         self.frame = _caller()
         self.line = self.frame.f_lineno
         self.key = branch.next_key(f"timer {self.frame.f_code.co_qualname}")
         self.is_sleep = getattr(callback, "__name__", "") == "_set_result_unless_cancelled"
         self.native: asyncio.Handle | None = None
-        self.is_over = self.is_due = False
+        self.is_finished = self.is_due = False
         #: The number of calls that were made under this timeout.
         self.calls = 0
         if not self.is_sleep and len(branch.timeouts) < MAX_TIMEOUTS:
@@ -99,25 +99,25 @@ class Timer(asyncio.TimerHandle):
 
     def cancel(self) -> None:
         unlisted = self.branch.branches.unlisted
-        # A timeout that I/O has beaten must lose in a replay too, so the next marker lists it.
+        # A timeout that lost to I/O must lose in a replay too, so the next marker lists it.
         if self.is_sleep or len(unlisted) > MAX_UNLISTED:
             unlisted.pop(self.key, None)
-        self.branch.branches.has_beaten_timer |= self.key in unlisted
+        self.branch.branches.has_cancelled_timeout |= self.key in unlisted
         self._finish()
         asyncio.Handle.cancel(self)
 
     def fire(self) -> None:
-        if not self.is_over:
+        if not self.is_finished:
             self.branch.branches.unlisted.pop(self.key, None)
             self._finish()
             self._run()
 
     def shorten(self, seconds: float) -> None:
-        """Makes it due within this time."""
+        """Makes the timer due within this many seconds."""
         if (when := self.loop.time() + seconds) < self.when() and self.native is not None:
             self.native.cancel()
             self._when = when
-            with inside(None):
+            with branch_scope(None):
                 self.native = self.loop.call_at(when, self.become_due)
 
     def become_due(self) -> None:
@@ -128,7 +128,7 @@ class Timer(asyncio.TimerHandle):
             sequencer.timer_due(self)
 
     def _finish(self) -> None:
-        self.is_over = True
+        self.is_finished = True
         self.branch.timeouts.pop(self.key, None)
         self.branch.branches.timers.pop(self.key, None)
         if self.native is not None:
@@ -144,8 +144,8 @@ class Branches:
         self.timers: dict[str, Timer] = {}
         #: The keys of the tasks, timers and open calls that the call record does not list yet.
         self.unlisted: dict[str, None] = {}
-        #: Whether they include a timeout that is cancelled.
-        self.has_beaten_timer = False
+        #: Whether `unlisted` includes a cancelled timeout.
+        self.has_cancelled_timeout = False
         self.sequencer: Sequencer | None = None
         #: Sets `sequencer`, if the record is available.
         self.start_sequencer: Callable[[], object] = bool
@@ -153,14 +153,14 @@ class Branches:
         self.foreign_timers: list[asyncio.TimerHandle] = []
         self.is_closed = False
 
-    def is_contested(self, timer: Timer | None) -> bool:
-        """Whether it may decide a race if this timer fires, or with None, if a task finishes."""
+    def may_decide_race(self, timer: Timer | None) -> bool:
+        """Whether this timer's firing, or with None a task's completion, may decide a race."""
         if timer is None:
             return len(self.tasks) > 2 or bool(self.timers)
         return not timer.is_sleep or len(self.tasks) > 1 or len(self.timers) > 1
 
     def sequencer_for(self, timer: Timer | None) -> Sequencer | None:
-        if self.sequencer is None and not self.is_closed and self.is_contested(timer):
+        if self.sequencer is None and not self.is_closed and self.may_decide_race(timer):
             self.start_sequencer()
         return self.sequencer
 
@@ -205,7 +205,7 @@ class Branches:
 
 
 @contextmanager
-def inside(branch: Branch | None) -> Iterator[None]:
+def branch_scope(branch: Branch | None) -> Iterator[None]:
     """Attributes new tasks and timers to the branch. With None, they are not observed."""
     token = _branch.set(branch)
     try:
@@ -226,7 +226,7 @@ def observe(loop: Any) -> bool:
             return call_at(when, callback, *args, context=context)
         timer = Timer(branch, when, callback, args, loop, context or copy_context())
         branches = branch.branches
-        with inside(None):
+        with branch_scope(None):
             timer.native = call_at(when, timer.become_due)
         branches.timers[timer.key], branches.unlisted[timer.key] = timer, None
         if branches.sequencer is not None:
@@ -306,7 +306,7 @@ def _name_of(value: Any, has_arguments: bool, depth: int = 4) -> str:
 
 
 def _frame_of(coroutine: Any) -> FrameType | None:
-    """A proxy or mock has every attribute."""
+    """Checks the type, because a proxy or mock has every attribute."""
     frame = getattr(coroutine, "cr_frame", None)
     return frame if isinstance(frame, FrameType) else None
 

@@ -1,8 +1,8 @@
 """Records the order of events in a handler whose branches run concurrently.
 
 An entry is a call, the outcome of a call, a timer that fired or a task that finished. New
-entries are stored in a marker before the handler's next effect. A plain sequence of steps needs
-none, because the positions of the steps give its order.
+entries are stored before the handler's next side effect in a marker, which is a step that the SDK
+records for itself. A plain sequence of steps needs none, because their positions give the order.
 
 A marker also lists what is still open. Whatever is listed but has no entry never happened in the
 recorded runs, so it must not happen before a replay has repeated all entries.
@@ -24,12 +24,12 @@ from .run import Run
 from .step_log import RECORD_PREFIX, TIMER_PREFIX, StepLog
 
 #: Precedes an entry that reached the handler together with the previous one.
-TOGETHER = "="
+SIMULTANEOUS_PREFIX = "="
 #: Keeps a marker below the size limit of a step. Further markers hold the rest.
 MAX_KEYS_PER_MARKER = 10_000
 MAX_RACES_PER_MARKER = 100
 #: Timers and I/O may take this many times as long as they did, plus WAIT_LIMIT_SECONDS.
-SLOWDOWN = 1.5
+SLOWDOWN_FACTOR = 1.5
 WAIT_LIMIT_SECONDS = 10.0
 
 
@@ -39,12 +39,12 @@ class Call:
 
     #: Such as `step 'charge'`.
     label: str
-    #: Names the outcome. It is the same in every run.
+    #: Identifies the call's outcome. It is the same in every run.
     key: str
     branch: Branch
     #: Whether the branch may be acting on the result of a race.
     follows_race: bool
-    #: Whether it was made while nothing else could happen to the handler.
+    #: Whether the handler had no other task, timer or open call when it made this call.
     is_alone: bool
     #: Whether this run has added its start to the record.
     is_recorded: bool = False
@@ -59,10 +59,10 @@ class Call:
 @dataclass(eq=False)
 class Entry:
     key: str
-    #: The position of its marker, plus a fraction.
+    #: Orders the entries: the position of its marker, plus a fraction.
     rank: float
     #: How long a replay waits for it while the handler may be busy.
-    patience: float
+    wait_limit_seconds: float
     #: For a call that followed a race: its label, and the keys of its branch's lineage.
     race: tuple[str, list[str]] | None = None
     #: Whether an error or timeout before it was voided, so that a retry may take another path.
@@ -97,7 +97,7 @@ class CallRecord:
         #: The rank of the first entry that has been voided.
         self.first_voided = math.inf
         #: Whether a step or wait took part in the entries that are not stored yet.
-        self.has_news = False
+        self.has_unstored_calls = False
         #: How often each timer has been restarted, by its key.
         self._restarts: Counter[str] = Counter()
         self._batch = Batch()
@@ -116,8 +116,8 @@ class CallRecord:
     def knows(self, key: str) -> bool:
         return key in self.entries or key in self.listed
 
-    def sleep_of(self, timer: str) -> str:
-        """The name of the durable sleep that stands for the timer with this key."""
+    def sleep_name_of(self, timer: str) -> str:
+        """The name of the durable sleep that represents the timer with this key."""
         restarts = self._restarts[timer]
         return f"{TIMER_PREFIX}{timer}:{restarts}" if restarts else TIMER_PREFIX + timer
 
@@ -130,26 +130,26 @@ class CallRecord:
             for key in value.get("open", ()):
                 self.listed.setdefault(key, stored.position)
             keys, races = value.get("entries", ()), value.get("races", {})
-            patience = value.get("seconds", 0) * SLOWDOWN + WAIT_LIMIT_SECONDS
+            wait_limit_seconds = value.get("seconds", 0) * SLOWDOWN_FACTOR + WAIT_LIMIT_SECONDS
             rank: float = stored.position
             for index, key in enumerate(keys):
-                if key.startswith(TOGETHER):
-                    key = key.removeprefix(TOGETHER)
+                if key.startswith(SIMULTANEOUS_PREFIX):
+                    key = key.removeprefix(SIMULTANEOUS_PREFIX)
                     self.groups.setdefault(rank, [keys[index - 1]]).append(key)
                 else:
                     rank = stored.position + index / len(keys)
-                self.entries[key] = Entry(key, rank, patience, races.get(key))
+                self.entries[key] = Entry(key, rank, wait_limit_seconds, races.get(key))
                 self.entries[key].calls = value.get("interruptions", {}).get(key)
 
-    def add(self, key: str, is_with_previous: bool = False) -> None:
+    def add(self, key: str, is_simultaneous: bool = False) -> None:
         unlisted = self._run.branches.unlisted
         unlisted.pop(key, None)
         self._batch.open += [one for one in list(unlisted) if one not in self.listed]
         unlisted.clear()
-        self._run.branches.has_beaten_timer = False
-        self._batch.entries.append(TOGETHER + key if is_with_previous else key)
+        self._run.branches.has_cancelled_timeout = False
+        self._batch.entries.append(SIMULTANEOUS_PREFIX + key if is_simultaneous else key)
 
-    def note_interruption(self, key: str, calls: int) -> None:
+    def record_interruption(self, key: str, calls: int) -> None:
         if len(self._batch.interruptions) < MAX_KEYS_PER_MARKER:
             self._batch.interruptions[key] = calls
 
@@ -162,33 +162,35 @@ class CallRecord:
         """Appends the new entries to the log. Flush its markers before the next effect."""
         for value in self.unstored():
             self._append(value)
-        self._batch, self.has_news = Batch(), False
+        self._batch, self.has_unstored_calls = Batch(), False
 
     def unstored(self) -> Iterator[str]:
         """The values of the markers that would hold the new entries."""
         batch = self._batch
-        happened = {key.removeprefix(TOGETHER) for key in batch.entries}
-        still_open = [key for key in batch.open if key not in happened]
-        seconds = round(time.monotonic() - self._run.began, 3)
-        for at in range(0, max(len(batch.entries), len(still_open)), MAX_KEYS_PER_MARKER):
-            part = slice(at, at + MAX_KEYS_PER_MARKER)
+        recorded = {key.removeprefix(SIMULTANEOUS_PREFIX) for key in batch.entries}
+        still_open = [key for key in batch.open if key not in recorded]
+        seconds = round(time.monotonic() - self._run.started_at, 3)
+        for start in range(0, max(len(batch.entries), len(still_open)), MAX_KEYS_PER_MARKER):
+            part = slice(start, start + MAX_KEYS_PER_MARKER)
             entries = batch.entries[part]
             races = {key: batch.races[key] for key in entries if key in batch.races}
-            cut = {key: batch.interruptions[key] for key in entries if key in batch.interruptions}
+            interruptions = {
+                key: batch.interruptions[key] for key in entries if key in batch.interruptions
+            }
             yield _json(
                 entries=entries,
                 open=still_open[part],
                 races=races,
-                interruptions=cut,
+                interruptions=interruptions,
                 seconds=seconds,
             )
 
     def void(self, keys: list[str]) -> None:
-        """Lets the next attempt decide these again. A timer among them needs a new sleep."""
-        timers = {key for key in keys if self._log.has(self.sleep_of(key), STEP_KIND_SLEEP)}
+        """Invalidates these entries for the next attempt. A timer among them needs a new sleep."""
+        timers = {key for key in keys if self._log.has(self.sleep_name_of(key), STEP_KIND_SLEEP)}
         if self.entries or self._written or timers:
-            for at in range(0, len(keys), MAX_KEYS_PER_MARKER):
-                part = keys[at : at + MAX_KEYS_PER_MARKER]
+            for start in range(0, len(keys), MAX_KEYS_PER_MARKER):
+                part = keys[start : start + MAX_KEYS_PER_MARKER]
                 self._append(_json(void=part, restarts=sorted(timers.intersection(part))))
 
     def _void(self, keys: list[str]) -> None:

@@ -125,8 +125,8 @@ class Channel(client.Channel):
         """Connects if necessary. An attempt that takes longer continues in the background."""
         if (attempt := self.connect()) is None:
             return True
-        if (left := seconds - self.connecting_seconds) > 0:
-            await asyncio.wait({attempt}, timeout=left)
+        if (remaining_seconds := seconds - self.connecting_seconds) > 0:
+            await asyncio.wait({attempt}, timeout=remaining_seconds)
         return attempt.done() and attempt.result()
 
     def abort(self) -> None:

@@ -73,13 +73,13 @@ def forward_node_command(args: list[str]) -> None:
 
 
 def parser() -> argparse.ArgumentParser:
-    top = argparse.ArgumentParser(
+    root = argparse.ArgumentParser(
         prog="taskmesh", epilog=f"Other commands are forwarded: see {NODE_COMMAND} --help."
     )
-    worker = top.add_subparsers(required=True).add_parser("worker", help="run tasks")
+    worker = root.add_subparsers(required=True).add_parser("worker", help="run tasks")
     worker.add_argument("-A", "--app", required=True, help="module with the App, or module:name")
     add_worker_arguments(worker)
-    return top
+    return root
 
 
 def add_worker_arguments(worker: argparse.ArgumentParser) -> None:
@@ -120,29 +120,29 @@ def add_worker_arguments(worker: argparse.ArgumentParser) -> None:
     add("-l", "--loglevel", default="info", help="debug, info, warning or error (info)")
 
 
-def find_app(place: str) -> App:
+def find_app(spec: str) -> App:
     """As in other task queues, the module may be in the current directory."""
     sys.path.insert(0, os.getcwd())
-    module_name, _, name = place.partition(":")
+    module_name, _, name = spec.partition(":")
     module = importlib.import_module(module_name)
-    found = [getattr(module, name, None)] if name else list(vars(module).values())
-    for value in found:
+    candidates = [getattr(module, name, None)] if name else list(vars(module).values())
+    for value in candidates:
         if isinstance(value, App):
             return value
-    sys.exit(f"taskmesh: {place} has no App; name it as in {module_name}:app")
+    sys.exit(f"taskmesh: {spec} has no App; name it as in {module_name}:app")
 
 
 async def run_until_signal(worker: Worker) -> None:
     """The first signal lets handlers finish. The second terminates the process."""
     running = asyncio.ensure_future(worker.run())
     loop = asyncio.get_running_loop()
-    first_at: float | None = None
+    first_signal_at: float | None = None
 
     def on_signal(number: int, _frame: object) -> None:
-        nonlocal first_at
-        if first_at is None:
-            first_at = time.monotonic()
-        elif time.monotonic() - first_at > SAME_SIGNAL_SECONDS:
+        nonlocal first_signal_at
+        if first_signal_at is None:
+            first_signal_at = time.monotonic()
+        elif time.monotonic() - first_signal_at > SAME_SIGNAL_SECONDS:
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
 

@@ -83,12 +83,12 @@ class Connection:
             lambda node: node.tasks.GetTask,
             lambda _: GetTaskRequest(
                 id=id,
-                wait_ms=round(min(wait, mesh.longest_wait) * 1000),
+                wait_ms=round(min(wait, mesh.max_wait_seconds) * 1000),
                 min_index=min_index,
                 linearizable=linearizable,
             ),
             retry_for=self.retry_for,
-            first_try=wait + 2,
+            first_try_seconds=wait + 2,
         )
         return cast(Task, response.task)
 
@@ -118,10 +118,10 @@ class Connection:
         return await self.background.arun(self.timed(work))
 
     async def timed(self, work: Coroutine[Any, Any, T]) -> T:
-        """Applies the timeout. Run it as a task of its own in the background loop."""
+        """Applies the timeout. Run it as a separate task in the background loop."""
         delivery = Delivery()
         current_delivery.set(delivery)
-        return await within(self.timeout, work, clock=self._clock, delivery=delivery)
+        return await with_timeout(self.timeout, work, clock=self._clock, delivery=delivery)
 
     @property
     def _clock(self) -> TransferClock | None:
@@ -132,10 +132,10 @@ class Connection:
         return Writes(self.mesh, self.retry_for, now)
 
 
-async def within(
+async def with_timeout(
     seconds: float | None,
     work: Coroutine[Any, Any, T],
-    late: str = "the operation may or may not have been applied",
+    timeout_detail: str = "the operation may or may not have been applied",
     clock: TransferClock | None = None,
     delivery: Delivery | None = None,
 ) -> T:
@@ -148,5 +148,5 @@ async def within(
         if delivery is not None:
             delivery.has_timed_out = True
             if delivery.is_withdrawn:
-                late = "this request was not accepted and changed nothing"
-        raise TimedOutError(f"no response within {seconds} s: {late}") from None
+                timeout_detail = "this request was not accepted and changed nothing"
+        raise TimedOutError(f"no response within {seconds} s: {timeout_detail}") from None

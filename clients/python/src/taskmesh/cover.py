@@ -1,6 +1,7 @@
 """The worker's half of crash detection: it must abort before the leader can mistake it for dead.
 
-The durations are part of the protocol. See docs/reference/worker-protocol.md.
+A witness is a node to which the worker holds a presence stream. The durations are part of the
+protocol. See "Crash detection" in docs/reference/worker-protocol.md.
 """
 
 from __future__ import annotations
@@ -34,14 +35,14 @@ class Cover:
     while another would report it as present. Times are from the monotonic clock."""
 
     def __init__(self) -> None:
-        self._until = [-math.inf] * WITNESSES
+        self._covered_until = [-math.inf] * WITNESSES
         self._exposures: dict[Grace, Exposure] = {}
 
-    def vouched(self, slot: int, sent_at: float) -> None:
-        self._until[slot] = sent_at + COVER_SECONDS
+    def extend(self, slot: int, sent_at: float) -> None:
+        self._covered_until[slot] = sent_at + COVER_SECONDS
 
-    def ended(self, slot: int, now: float) -> None:
-        self._until[slot] = min(now, self._until[slot])
+    def on_stream_closed(self, slot: int, now: float) -> None:
+        self._covered_until[slot] = min(now, self._covered_until[slot])
 
     def expose(self, grace: Grace, now: float) -> None:
         """An established stream ended with a status other than OK."""
@@ -54,10 +55,10 @@ class Cover:
 
     def is_reconnecting(self, now: float) -> bool:
         """The worker has lost its cover, and can still save its tasks by reconnecting."""
-        return self.is_exposed(now) and now >= max(self._until) and not self.must_abort(now)
+        return self.is_exposed(now) and now >= max(self._covered_until) and not self.must_abort(now)
 
     def must_abort(self, now: float) -> bool:
         return any(
-            now < until and now - max(since, *self._until) >= grace.reconnect_seconds
+            now < until and now - max(since, *self._covered_until) >= grace.reconnect_seconds
             for grace, (since, until) in self._exposures.items()
         )

@@ -23,7 +23,7 @@ from .gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_O
 from .gen.steps_pb2 import Step as StoredStep
 from .gen.task_log_pb2 import TaskLogLine
 from .listing import Listing
-from .progress import Progress, ignored, progress_of
+from .progress import Progress, ignored_warning, progress_of
 from .run import Run, is_step_aborted
 from .step_function import awaited
 from .step_options import Step, step_of, wait_ms
@@ -37,9 +37,9 @@ P = ParamSpec("P")
 T = TypeVar("T")
 D = TypeVar("D")
 
-#: The most unsent lines, which is the mesh's limit per batch. The oldest are dropped.
-MOST_LINES = 1_000
-MOST_CHARACTERS = 4_096
+#: The limit on unsent lines, which is the mesh's limit per batch. The oldest are dropped.
+MAX_LINES = 1_000
+MAX_CHARACTERS = 4_096
 
 
 class Link:
@@ -56,7 +56,7 @@ class Link:
         assigned = copy(self.run.assigned)
         assigned.resumed = True
         run = Run(self.run.connection, assigned, self.run.is_stopped, bool)
-        run.is_probe, run.began = True, self.run.began
+        run.is_probe, run.started_at = True, self.run.started_at
         return Link(run, self._result_types)
 
     @property
@@ -66,7 +66,7 @@ class Link:
             return self._steps
 
     @property
-    def used_steps(self) -> Steps | None:
+    def steps_if_used(self) -> Steps | None:
         return self._steps
 
     @property
@@ -97,7 +97,7 @@ class CurrentTask:
     #: Inside a step, it is also true after the step's timeout.
     is_cancelled: bool = False
     percent: float | None = None
-    lines: deque[TaskLogLine] = field(default_factory=lambda: deque(maxlen=MOST_LINES), repr=False)
+    lines: deque[TaskLogLine] = field(default_factory=lambda: deque(maxlen=MAX_LINES), repr=False)
     #: W3C tracestate that accompanies `traceparent`.
     tracestate: str = ""
     concurrency_key: str | None = None
@@ -146,7 +146,7 @@ class CurrentTask:
         except (TypeError, ValueError) as error:
             if not self._has_warned_of_progress:
                 self._has_warned_of_progress = True
-                message = plain(ignored(error), MOST_CHARACTERS)
+                message = sanitize_text(ignored_warning(error), MAX_CHARACTERS)
                 now_ms = time.time_ns() // 1_000_000
                 self.lines.append(
                     TaskLogLine(at_ms=now_ms, attempt=self.attempt, level="warn", message=message)
@@ -170,7 +170,7 @@ class CurrentTask:
         """
         call = partial(function, *args, **kwargs)
         if self._link is None:
-            return cast(T, _unrecorded(step_of(name).name, call, call()))
+            return cast(T, _copy_as_step_result(step_of(name).name, call, call()))
         with running(self):
             return cast(T, self._link.steps.step(step_of(name), call))
 
@@ -190,7 +190,7 @@ class CurrentTask:
     async def astep(self, name: str | Step, function: Any, /, *args: Any, **kwargs: Any) -> Any:
         call = partial(function, *args, **kwargs)
         if self._link is None:
-            return _unrecorded(step_of(name).name, call, await awaited(call()))
+            return _copy_as_step_result(step_of(name).name, call, await awaited(call()))
         with running(self):
             return await self._link.steps.astep(step_of(name), call)
 
@@ -227,7 +227,7 @@ class CurrentTask:
         :raises InvalidEventError: if the value does not match `type`
         """
         ms = None if timeout is None else wait_ms("timeout", timeout)
-        return _event(self._mesh.steps.wait(STEP_KIND_EVENT, name, ms), default, type)
+        return _event_value(self._worker_link.steps.wait(STEP_KIND_EVENT, name, ms), default, type)
 
     @overload
     async def await_for_event(self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
@@ -247,30 +247,32 @@ class CurrentTask:
         self, name: str, timeout: Duration | None = None, default: Any = None, *, type: Any = Any
     ) -> Any:
         ms = None if timeout is None else wait_ms("timeout", timeout)
-        return _event(await self._mesh.steps.await_(STEP_KIND_EVENT, name, ms), default, type)
+        return _event_value(
+            await self._worker_link.steps.await_(STEP_KIND_EVENT, name, ms), default, type
+        )
 
     def wait_for_children(self, *, descendants: bool = False) -> Children:
         """Suspends the task until every task that it has submitted has finished.
 
         :param descendants: also wait for, count and list the children of children, at any depth
         """
-        return self._mesh.family.wait(descendants)
+        return self._worker_link.family.wait(descendants)
 
     async def await_for_children(self, *, descendants: bool = False) -> Children:
-        return await self._mesh.family.await_(descendants)
+        return await self._worker_link.family.await_(descendants)
 
     def snooze(self, duration: Duration) -> NoReturn:
         """Runs the handler again after a delay, without using an attempt."""
-        run, wait = self._mesh.run, Suspension(snooze_ms=wait_ms("duration", duration))
+        run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
         run.run(run.require_support("snooze"))
         run.is_snoozed = True
         run.suspend(wait)
 
     async def asnooze(self, duration: Duration) -> NoReturn:
-        run, wait = self._mesh.run, Suspension(snooze_ms=wait_ms("duration", duration))
+        run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
         await run.arun(run.require_support("snooze"))
         run.is_snoozed = True
-        await self._mesh.steps.suspender.park(OpenWait(wait))
+        await self._worker_link.steps.suspender.park(OpenWait(wait))
         run.suspend(wait)
 
     def results(self) -> list[TaskResult]:
@@ -282,10 +284,10 @@ class CurrentTask:
 
     def iter_results(self) -> Listing[TaskResult]:
         """Like `results`, but holds one page in memory. Supports `for` and `async for`."""
-        return self._mesh.family.dependencies()
+        return self._worker_link.family.dependencies()
 
     @property
-    def _mesh(self) -> Link:
+    def _worker_link(self) -> Link:
         if self._link is None:
             raise RuntimeError(
                 "this call needs a task that a worker runs; in a test, use taskmesh.testing"
@@ -293,12 +295,12 @@ class CurrentTask:
         return self._link
 
 
-def _unrecorded(name: str, call: Callable[[], Any], value: Any) -> Any:
+def _copy_as_step_result(name: str, call: Callable[[], Any], value: Any) -> Any:
     annotation = annotation_of(call, "return")
     return step_result(name, step_json(name, value, annotation), annotation)
 
 
-def _event(step: StoredStep, default: Any, annotation: Any) -> Any:
+def _event_value(step: StoredStep, default: Any, annotation: Any) -> Any:
     if step.status == STEP_STATUS_TIMED_OUT:
         return default
     value = json.loads(step.value or "null")
@@ -355,7 +357,7 @@ def parent_link(connection: Connection) -> Link | None:
     """The running task, if submissions through this connection are its children."""
     task = _current.get(None)
     link = None if task is None else task._link
-    # Forked processes would number their children alike, and so lose all but one of each.
+    # Forked processes would derive the same child IDs, and the mesh would deduplicate them.
     if link is None or link.run.pid != os.getpid():
         return None
     return None if link.run.connection.seeds.isdisjoint(connection.seeds) else link
@@ -377,8 +379,8 @@ class TaskLogHandler(logging.Handler):
                 at_ms=round(record.created * 1000),
                 attempt=task.attempt,
                 level=level_of(record.levelno),
-                message=plain(self.format(record), MOST_CHARACTERS),
-                fields=fields if len(fields) <= MOST_CHARACTERS else "",
+                message=sanitize_text(self.format(record), MAX_CHARACTERS),
+                fields=fields if len(fields) <= MAX_CHARACTERS else "",
             )
             task.lines.append(line)
         except Exception:
@@ -393,6 +395,6 @@ def level_of(number: int) -> str:
     return "info" if number >= logging.INFO else "debug"
 
 
-def plain(text: str, length: int) -> str:
+def sanitize_text(text: str, length: int) -> str:
     """Truncates the text and replaces lone surrogates, so that it can be sent."""
     return text[:length].encode(errors="replace").decode()

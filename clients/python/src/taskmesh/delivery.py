@@ -20,7 +20,7 @@ class Delivery:
 
     @property
     def is_withdrawn(self) -> bool:
-        """Its caller was told that it was not accepted, so it must not be sent any more."""
+        """Whether the caller has received "not accepted", so that the write must not be sent."""
         return self.has_timed_out and self.attempts == 0
 
 

@@ -17,7 +17,7 @@ from urllib.parse import SplitResult, unquote, urlsplit
 
 from .background import unpatched, uses_gevent
 from .errors import RefusedError, invalid
-from .forks import private
+from .forks import close_on_fork
 
 # Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
 PROXY_SETTING = os.environ.get("TASKMESH_USE_PROXY", str(bool(os.environ.get("grpc_proxy"))))  # noqa: SIM112
@@ -80,7 +80,7 @@ def plain_address(address: str) -> str:
 async def connect(family: int, address: Any) -> socket.socket:
     # asyncio sets TCP_NODELAY only if the protocol is explicit.
     protocol = socket.IPPROTO_TCP if family in (socket.AF_INET, socket.AF_INET6) else 0
-    sock = private(socket.socket(family, socket.SOCK_STREAM, protocol))
+    sock = close_on_fork(socket.socket(family, socket.SOCK_STREAM, protocol))
     try:
         sock.setblocking(False)
         await asyncio.get_running_loop().sock_connect(sock, address)
@@ -109,7 +109,7 @@ async def resolve_in_native_thread(host: str, port: int) -> list[Any]:
     outcomes: asyncio.Queue[list[Any] | OSError] = asyncio.Queue()
     name, getaddrinfo = encodings.idna.Codec().encode(host)[0], unpatched("socket", "getaddrinfo")
 
-    def look_up() -> None:
+    def resolve_blocking() -> None:
         try:
             outcome = getaddrinfo(name, port, type=socket.SOCK_STREAM)
         except OSError as error:
@@ -118,7 +118,7 @@ async def resolve_in_native_thread(host: str, port: int) -> list[Any]:
         with suppress(RuntimeError):
             loop.call_soon_threadsafe(outcomes.put_nowait, outcome)
 
-    unpatched("_thread", "start_new_thread")(look_up, ())
+    unpatched("_thread", "start_new_thread")(resolve_blocking, ())
     outcome = await outcomes.get()
     if isinstance(outcome, OSError):
         raise outcome

@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Iterator
 from itertools import islice
 
-from .current_task import plain
+from .current_task import sanitize_text
 from .errors import message_of
 from .gen import task_pb2
 
@@ -43,8 +43,8 @@ def _causes(
         yield task_pb2.ErrorCause(
             relation=relation,
             depth=depth,
-            name=plain(type(wrapped).__name__, MAX_NAME_LENGTH),
-            message=plain(message, MAX_MESSAGE_LENGTH) if isinstance(message, str) else "",
+            name=sanitize_text(type(wrapped).__name__, MAX_NAME_LENGTH),
+            message=sanitize_text(message, MAX_MESSAGE_LENGTH) if isinstance(message, str) else "",
             code=_code_of(wrapped),
         )
         yield from _causes(wrapped, depth + 1, seen)
@@ -77,7 +77,7 @@ def _code_of(error: BaseException) -> str:
         code = _attribute(error, "code")
     if isinstance(code, int) and not isinstance(code, bool) and code.bit_length() <= 64:
         return str(int(code))
-    return plain(code, MAX_NAME_LENGTH) if isinstance(code, str) else ""
+    return sanitize_text(code, MAX_NAME_LENGTH) if isinstance(code, str) else ""
 
 
 def _attribute(error: BaseException, name: str) -> object:

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar, overload
 
 from .app import Task
-from .attempt import call_coroutine, call_function, current_of, now_ms, start_run
+from .attempt import call_coroutine, call_function, current_task_of, now_ms, start_run
 from .channel import Channels
 from .connection import Connection
 from .current_task import CurrentTask
@@ -171,7 +171,7 @@ class FakeContext:
     @contextmanager
     def _next_run(self, task: Task[..., Any]) -> Iterator[CurrentTask]:
         self._assigned.fence += 1
-        current = current_of(self._assigned)
+        current = current_task_of(self._assigned)
         current._unsent_progress = self._progress
         run = start_run(task, self._assigned, current)
         try:

@@ -38,7 +38,8 @@ from .writes import CROCKFORD
 #: Returns the result annotation of a task type.
 ResultTypes = Callable[[str], Any]
 
-#: Checkpoints list children within the size limits of steps. The mesh deduplicates the rest.
+#: A checkpoint is the step that records a wait for children. It lists only as many as fit in a
+#: step, and the mesh deduplicates the rest.
 MAX_LISTED_PER_WAIT = 50_000
 MAX_LISTED_PER_TASK = 100_000
 #: A child's ID starts with the timestamp of its parent's.
@@ -54,8 +55,8 @@ MAX_MARKED_WAITS = 100
 #: Limits the children whose data a replay compares with a new one.
 MAX_SIBLINGS = 10_000
 #: How long a parallel branch has to claim a child that looks renamed, and the polling interval.
-TWIN_WAIT_SECONDS = 10.0
-TWIN_POLL_SECONDS = 0.1
+DUPLICATE_WAIT_SECONDS = 10.0
+DUPLICATE_POLL_SECONDS = 0.1
 
 
 @dataclass(frozen=True)
@@ -88,7 +89,7 @@ class Children(ChildCounts):
 
 
 @dataclass(frozen=True)
-class Place:
+class SubmissionSite:
     """Where a child was submitted in the handler."""
 
     #: The number of waits for children before it.
@@ -120,7 +121,7 @@ class Wait:
     listed: list[str]
     #: Those of the other submissions outside steps, or None if they exceed the size limit.
     others: list[str] | None
-    #: Names the branches that have created unnamed children since the last wait, if any have.
+    #: A digest of the branches that created unnamed children since the last wait, if any have.
     creators: str
     #: The key of the waiting branch.
     branch: str
@@ -129,13 +130,13 @@ class Wait:
 
 
 @dataclass(frozen=True)
-class Tally:
+class WaitOutcome:
     """The outcome of a wait, as its checkpoint stores it."""
 
     counts: ChildCounts
     #: For descendants: the log index at which they were counted, and the number of children.
     tree: tuple[int, int] | None = None
-    #: How often the wait has ended again, with other counts.
+    #: How many times the wait has finished again with different counts.
     revision: int = 0
 
 
@@ -149,7 +150,7 @@ def _checkpoint_after(waits: int) -> str:
     return f"{RESERVED_PREFIX}children:{waits + 1}"
 
 
-def _revised(checkpoint: str, revision: int) -> str:
+def _revision_name(checkpoint: str, revision: int) -> str:
     return f"{checkpoint}:{revision}" if revision else checkpoint
 
 
@@ -160,7 +161,7 @@ def input_digest(task: SubmitTaskRequest) -> str:
     return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:32]
 
 
-def _canonical(data: str) -> str:
+def _data_digest(data: str) -> str:
     return digest(json.dumps(json.loads(data or "null"), sort_keys=True))
 
 
@@ -171,7 +172,7 @@ class Family:
         #: A read at this log index sees every child submitted so far.
         self._index = run.assigned.fence
         self._waits = 0
-        #: Unnamed children since the last wait: their ID suffixes, and who has created any.
+        #: Unnamed children since the last wait: their ID suffixes and creating branches.
         self._confirmed: list[str] = []
         self._creators: set[str] = set()
         #: The ID suffixes of all submissions outside steps since the last wait.
@@ -179,19 +180,19 @@ class Family:
         self._listing_budget = MAX_LISTED_PER_TASK
         #: The ID suffixes that earlier runs recorded, by checkpoint.
         self._listed: dict[str, set[str]] = {}
-        #: The same for its other submissions, with the key of the branch that had waited.
+        #: The same for the other submissions, with the key of the branch that waited.
         self._others: dict[str, tuple[set[str], str]] = {}
         #: The checkpoints before which unchanged code has no step left to run.
-        self._complete: set[str] = set()
+        self._sequential_checkpoints: set[str] = set()
         #: The markers with NEXT_STEP_SUFFIX that this run has written.
-        self._noted: set[str] = set()
-        #: The children that calls of this run have named, if it is a replay.
+        self._written_markers: set[str] = set()
+        #: In a replay: the IDs of the children that this run has submitted.
         self._claimed: set[str] = set()
         #: By type, the IDs of the existing children by their data.
         self._siblings: dict[str, dict[str, list[str]]] = {}
         self._reading_siblings = asyncio.Lock()
 
-    def adopt(self, task: SubmitTaskRequest, key: str | None) -> Place:
+    def adopt(self, task: SubmitTaskRequest, key: str | None) -> SubmissionSite:
         """Makes the submission a child, with an ID that is the same in every attempt."""
         parent = self._run.assigned
         with self._run.lock:
@@ -210,7 +211,7 @@ class Family:
             divergence = self._steps.submission(task.type, task.id)
             with self._run.lock:
                 self._adopted.add(task.id[TIMESTAMP_LENGTH:])
-        return Place(
+        return SubmissionSite(
             self._waits,
             is_unnamed,
             is_in_step,
@@ -238,7 +239,7 @@ class Family:
             if rank is None:
                 steps.replay.admit_blocking(call, is_started=True)
             steps.prepare()
-            children = self._run.run(self._finished(wait))
+            children = self._run.run(self._check_finished(wait))
             children = children or steps.suspender.park_blocking(self._open_wait(wait))
             steps.replay.deliver_blocking(call, rank, None)
             return cast(Children, children)
@@ -247,13 +248,13 @@ class Family:
         steps = self._steps
         await steps.aload()
         # Checkpoints are numbered, so parallel branches must start their waits in the same order.
-        await steps.replay.take_place(self._label)
+        await steps.replay.await_call_order(self._label)
         with self._waiting(descendants) as (wait, call):
             rank = self._rank_of(wait)
             if rank is None:
                 await steps.replay.admit(call, is_started=True)
             await steps.aprepare()
-            children = await self._run.arun(self._finished(wait))
+            children = await self._run.arun(self._check_finished(wait))
             children = children or await steps.suspender.park(self._open_wait(wait))
             await steps.replay.deliver(call, rank)
             return cast(Children, children)
@@ -264,7 +265,7 @@ class Family:
 
     def _open_wait(self, wait: Wait) -> OpenWait:
         suspension = Suspension(children=True, descendants=wait.descendants)
-        return OpenWait(suspension, lambda *_: self._finished(wait, is_poll=True))
+        return OpenWait(suspension, lambda *_: self._check_finished(wait, is_poll=True))
 
     def dependencies(self) -> Listing[TaskResult]:
         return Listing(self._run, self._dependencies_page)
@@ -281,7 +282,7 @@ class Family:
 
     def _next_wait(self, descendants: bool) -> Wait:
         with self._run.lock:
-            while self._has_passed(_checkpoint_after(self._waits)):
+            while self._is_wait_removed(_checkpoint_after(self._waits)):
                 self._waits += 1
             limit = min(MAX_LISTED_PER_WAIT, self._listing_budget)
             listed = self._confirmed[:limit]
@@ -297,17 +298,19 @@ class Family:
             self._waits += 1
         return wait
 
-    def _has_passed(self, checkpoint: str) -> bool:
+    def _is_wait_removed(self, checkpoint: str) -> bool:
         """Whether a deploy has removed its wait, as a step with later children shows."""
         if (marker := self._log.find(checkpoint + NEXT_STEP_SUFFIX)) is None:
             return False
         self._read_checkpoint(checkpoint)
-        return checkpoint in self._complete and self._log.has_reached(json.loads(marker.step.value))
+        return checkpoint in self._sequential_checkpoints and self._log.has_reached(
+            json.loads(marker.step.value)
+        )
 
     # The remaining methods run in the background loop.
 
     async def submit(
-        self, connection: Connection, task: SubmitTaskRequest, place: Place
+        self, connection: Connection, task: SubmitTaskRequest, site: SubmissionSite
     ) -> SubmitTaskResponse:
         """The response is empty for a child that is known to come from an earlier run."""
         if self._run.is_probe:
@@ -316,34 +319,34 @@ class Family:
         if self._run.assigned.resumed and connection is self._run.connection:
             with suppress(RefusedError):
                 await self._log.load()
-                self._read_checkpoint(place.checkpoint)
-            while await self._follows_removed_wait(task, place):
-                place = replace(place, waits=place.waits + 1)
-                self._read_checkpoint(place.checkpoint)
+                self._read_checkpoint(site.checkpoint)
+            while await self._follows_removed_wait(task, site):
+                site = replace(site, waits=site.waits + 1)
+                self._read_checkpoint(site.checkpoint)
                 with self._run.lock:
-                    self._waits = max(self._waits, place.waits)
-        self._note_step_after_wait(place)
+                    self._waits = max(self._waits, site.waits)
+        self._mark_step_after_wait(site)
         if self._log.needs_flush:
             await self._run.connection.background.arun(self._log.require_markers())
         response, suffix = SubmitTaskResponse(), task.id[TIMESTAMP_LENGTH:]
-        if suffix not in self._listed.get(place.checkpoint, ()):
-            if place.divergence and isinstance(await self._get(task.id), RelatedResult):
-                self._run.diverge(place.divergence)
-            await self._require_covered(task, place)
+        if suffix not in self._listed.get(site.checkpoint, ()):
+            if site.divergence and isinstance(await self._get(task.id), RelatedResult):
+                self._run.diverge(site.divergence)
+            await self._require_not_before_passed_wait(task, site)
             if connection is self._run.connection:
-                await self._require_not_renamed(task, place)
+                await self._require_not_renamed(task, site)
             try:
                 response = await connection.submit(task)
             except RefusedError as error:
                 if error.code != "gone":
                     raise
         self._index = max(self._index, response.index)
-        if place.is_unnamed:
+        if site.is_unnamed:
             self._confirmed.append(suffix)
             if response.created:
-                self._creators.add(place.branch.key)
+                self._creators.add(site.branch.key)
             if response.created and self._run.assigned.resumed:
-                self._steps.new_children[place.caller] = task.type
+                self._steps.new_children[site.caller] = task.type
         return response
 
     def _read_checkpoint(self, name: str) -> None:
@@ -352,34 +355,39 @@ class Family:
         checkpoint = json.loads(stored.step.value)
         self._listed[name] = set(checkpoint.get("ids", ()))
         if checkpoint.get("alone") and not self._steps.replay.is_retried_before(stored.position):
-            self._complete.add(name)
+            self._sequential_checkpoints.add(name)
         if checkpoint.get("others") is not None:
             self._others[name] = set(checkpoint["others"]), checkpoint.get("branch", "")
 
-    async def _follows_removed_wait(self, task: SubmitTaskRequest, place: Place) -> bool:
+    async def _follows_removed_wait(self, task: SubmitTaskRequest, site: SubmissionSite) -> bool:
         """Whether the child belongs after the next checkpoint, whose wait a deploy has removed."""
-        name = place.checkpoint
-        if name not in self._complete or task.id[TIMESTAMP_LENGTH:] in self._listed[name]:
+        name = site.checkpoint
+        if (
+            name not in self._sequential_checkpoints
+            or task.id[TIMESTAMP_LENGTH:] in self._listed[name]
+        ):
             return False
         # Another thread may have submitted it after the wait began.
-        is_tracked = isinstance(place.caller, asyncio.Task) or place.caller is self._run.thread
-        if not ((is_tracked or place.is_in_step) and self._is_new_before_wait(task, place)):
+        is_tracked = isinstance(site.caller, asyncio.Task) or site.caller is self._run.thread
+        if not ((is_tracked or site.is_in_step) and self._is_new_before_wait(task, site)):
             return False
         if self._log.has_reached_next(self._log.position_of(name)):
             return True
         return not isinstance(await self._get(task.id), RelatedResult)
 
-    def _note_step_after_wait(self, place: Place) -> None:
+    def _mark_step_after_wait(self, site: SubmissionSite) -> None:
         """A replay skips the step, so only a marker shows that its children follow the wait."""
-        if place.waits and place.sequential_step is not None:
-            marker = _checkpoint_after(place.waits - 1) + NEXT_STEP_SUFFIX
-            if not self._log.has(marker) and marker not in self._noted:
-                self._noted.add(marker)
-                self._log.append_marker(marker, json_of(place.sequential_step))
+        if site.waits and site.sequential_step is not None:
+            marker = _checkpoint_after(site.waits - 1) + NEXT_STEP_SUFFIX
+            if not self._log.has(marker) and marker not in self._written_markers:
+                self._written_markers.add(marker)
+                self._log.append_marker(marker, json_of(site.sequential_step))
 
-    async def _require_covered(self, task: SubmitTaskRequest, place: Place) -> None:
-        """A wait that is over would not wait for a child that is added before it."""
-        if not self._is_new_before_wait(task, place):
+    async def _require_not_before_passed_wait(
+        self, task: SubmitTaskRequest, site: SubmissionSite
+    ) -> None:
+        """A finished wait would not cover a child that a deploy adds before it."""
+        if not self._is_new_before_wait(task, site):
             return
         # In the earlier run, a parallel branch may have submitted it after the wait began.
         if isinstance(await self._get(task.id), RelatedResult):
@@ -390,17 +398,17 @@ class Family:
                 "the earlier code"
             )
 
-    async def _require_not_renamed(self, task: SubmitTaskRequest, place: Place) -> None:
+    async def _require_not_renamed(self, task: SubmitTaskRequest, site: SubmissionSite) -> None:
         """A deploy that changes a child's key, or its step, makes it look like a new child."""
-        if task.unique_key or not self._is_behind_record(place):
+        if task.unique_key or not self._is_behind_record(site):
             return
         if not isinstance(await self._get(task.id), RelatedResult):
             return
-        twins = (await self._siblings_of(task.type)).get(_canonical(task.data), [])
+        duplicates = (await self._siblings_of(task.type)).get(_data_digest(task.data), [])
         loop = asyncio.get_running_loop()
         # The submission must not time out first, which would look like an outage.
-        deadline = loop.time() + min(TWIN_WAIT_SECONDS, self._run.connection.timeout / 2)
-        while self._is_behind_record(place) and not self._claimed.issuperset(twins):
+        deadline = loop.time() + min(DUPLICATE_WAIT_SECONDS, self._run.connection.timeout / 2)
+        while self._is_behind_record(site) and not self._claimed.issuperset(duplicates):
             if loop.time() >= deadline:
                 self._run.diverge(
                     f"the handler could run a child {task.type!r} twice: an earlier run submitted "
@@ -408,12 +416,12 @@ class Family:
                     "another step. If it is a second child, submit it after the first. Otherwise, "
                     "let such tasks finish on the earlier code"
                 )
-            await asyncio.sleep(TWIN_POLL_SECONDS)
+            await asyncio.sleep(DUPLICATE_POLL_SECONDS)
 
-    def _is_behind_record(self, place: Place) -> bool:
+    def _is_behind_record(self, site: SubmissionSite) -> bool:
         """Whether an earlier run got to a step or wait that this one has not reached."""
-        is_before_wait = self._waits == place.waits
-        has_waited = self._log.has(place.checkpoint + WAITING_SUFFIX)
+        is_before_wait = self._waits == site.waits
+        has_waited = self._log.has(site.checkpoint + WAITING_SUFFIX)
         return self._log.has_unreached or (is_before_wait and has_waited)
 
     async def _siblings_of(self, type: str) -> dict[str, list[str]]:
@@ -428,31 +436,33 @@ class Family:
                 count += len(ids)
                 for child in await asyncio.gather(*map(self._get, ids)):
                     if not isinstance(child, RelatedResult):
-                        by_data.setdefault(_canonical(child.data), []).append(child.id)
+                        by_data.setdefault(_data_digest(child.data), []).append(child.id)
                 if not (cursor := page.next_cursor):
                     break
             return self._siblings.setdefault(type, by_data)
 
-    def _is_new_before_wait(self, task: SubmitTaskRequest, place: Place) -> bool:
-        if place.is_in_step:
-            return place.sequential_step is not None and place.checkpoint in self._complete
-        if place.checkpoint not in self._others:
+    def _is_new_before_wait(self, task: SubmitTaskRequest, site: SubmissionSite) -> bool:
+        if site.is_in_step:
+            return (
+                site.sequential_step is not None and site.checkpoint in self._sequential_checkpoints
+            )
+        if site.checkpoint not in self._others:
             return False
-        others, waiter = self._others[place.checkpoint]
-        is_before_wait = any(branch.key == waiter for branch in place.branch.lineage())
+        others, waiter = self._others[site.checkpoint]
+        is_before_wait = any(branch.key == waiter for branch in site.branch.lineage())
         return is_before_wait and task.id[TIMESTAMP_LENGTH:] not in others
 
-    async def _finished(self, wait: Wait, is_poll: bool = False) -> Children | None:
+    async def _check_finished(self, wait: Wait, is_poll: bool = False) -> Children | None:
         """Records a checkpoint, so that a replay neither sends the same children again nor sees
         those submitted after the wait."""
         stored, earlier = self._latest_checkpoint(wait.checkpoint)
         if stored is None or earlier is None:
-            tally = await self._count(wait.descendants)
+            outcome = await self._count(wait.descendants)
         elif earlier.tree is None:
-            tally = Tally(await self._recount(earlier.counts))
+            outcome = WaitOutcome(await self._recount(earlier.counts))
         else:
-            tally = await self._recount_tree(earlier, stored)
-        counts = tally.counts
+            outcome = await self._recount_tree(earlier, stored)
+        counts = outcome.counts
         if counts.completed + counts.dead + counts.cancelled < counts.total:
             if wait.creators and self._run.assigned.resumed and not is_poll:
                 await self._require_stable_children(wait)
@@ -461,25 +471,27 @@ class Family:
             if is_new and self._waits <= MAX_MARKED_WAITS:
                 await self._log.flush(self._log.append(marker, "true"))
             return None
-        if earlier is None or tally.revision != earlier.revision:
-            more = {"tree": tally.tree, "ids": wait.listed, "others": wait.others}
-            value = json_of(asdict(counts) | more | {"branch": wait.branch, "alone": wait.is_alone})
-            await self._log.flush(
-                self._log.append(_revised(wait.checkpoint, tally.revision), value)
+        if earlier is None or outcome.revision != earlier.revision:
+            extra = {"tree": outcome.tree, "ids": wait.listed, "others": wait.others}
+            value = json_of(
+                asdict(counts) | extra | {"branch": wait.branch, "alone": wait.is_alone}
             )
-        page = partial(self._children_page, tally.tree)
+            await self._log.flush(
+                self._log.append(_revision_name(wait.checkpoint, outcome.revision), value)
+            )
+        page = partial(self._children_page, outcome.tree)
         return Children(counts, Listing(self._run, page, limit=counts.total))
 
-    def _latest_checkpoint(self, name: str) -> tuple[Stored, Tally] | tuple[None, None]:
+    def _latest_checkpoint(self, name: str) -> tuple[Stored, WaitOutcome] | tuple[None, None]:
         revision = 0
-        while self._log.has(_revised(name, revision + 1)):
+        while self._log.has(_revision_name(name, revision + 1)):
             revision += 1
-        if (stored := self._log.find(_revised(name, revision))) is None:
+        if (stored := self._log.find(_revision_name(name, revision))) is None:
             return None, None
         value = json.loads(stored.step.value)
-        return stored, Tally(restore(value, ChildCounts, name), value.get("tree"), revision)
+        return stored, WaitOutcome(restore(value, ChildCounts, name), value.get("tree"), revision)
 
-    async def _count(self, descendants: bool) -> Tally:
+    async def _count(self, descendants: bool) -> WaitOutcome:
         page = children = await self._list(relation=TASK_RELATION_CHILDREN, limit=1)
         if descendants:
             await self._run.require_support("descendants", DESCENDANTS_VERSION)
@@ -487,10 +499,10 @@ class Family:
         if page.HasField("incomplete"):
             raise NonRetryableError(f"wait_for_children: {page.incomplete}")
         tree = (page.index, children.children.total) if descendants else None
-        return Tally(ChildCounts.of(page.children), tree)
+        return WaitOutcome(ChildCounts.of(page.children), tree)
 
-    async def _recount_tree(self, earlier: Tally, stored: Stored) -> Tally:
-        """Other counts could lead to another branch, so they apply only if nothing has followed."""
+    async def _recount_tree(self, earlier: WaitOutcome, stored: Stored) -> WaitOutcome:
+        """New counts could change the handler's path, so they apply only if no call followed."""
         is_complete = earlier.counts.completed == earlier.counts.total
         if is_complete or self._run.is_probe or self._log.has_calls_after(stored.position):
             return earlier

@@ -14,17 +14,17 @@ T = TypeVar("T")
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
-_private_sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+_close_on_fork_sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 #: The number of forks between the process that imported this module and the current one.
-_depth = 0
+_fork_depth = 0
 #: Running workers. Signals are left alone in a process that only submits tasks.
 workers: set[object] = set()
 _forking = threading.local()
 
 
-def private(sock: socket.socket) -> socket.socket:
+def close_on_fork(sock: socket.socket) -> socket.socket:
     """Closes the socket in forked children. An inherited copy would hide this process's death."""
-    _private_sockets.add(sock)
+    _close_on_fork_sockets.add(sock)
     return sock
 
 
@@ -38,15 +38,15 @@ class PerProcess(Generic[T]):
         self._locks: dict[int, threading.Lock] = {}
 
     def get(self) -> T:
-        if _depth not in self._values:
-            with self._locks.setdefault(_depth, threading.Lock()):
-                if _depth not in self._values:
-                    self._values[_depth] = self._create()
-        return self._values[_depth]
+        if _fork_depth not in self._values:
+            with self._locks.setdefault(_fork_depth, threading.Lock()):
+                if _fork_depth not in self._values:
+                    self._values[_fork_depth] = self._create()
+        return self._values[_fork_depth]
 
     def pop(self) -> T | None:
         """Forgets this process's value, and returns it if there was one."""
-        return self._values.pop(_depth, None)
+        return self._values.pop(_fork_depth, None)
 
 
 def _block_signals() -> None:
@@ -60,15 +60,15 @@ def _unblock_signals() -> None:
 
 
 def _detach_child() -> None:
-    global _depth
-    _depth += 1
+    global _fork_depth
+    _fork_depth += 1
     # The descriptors stay allocated, because inherited objects still refer to their numbers.
     null = os.open(os.devnull, os.O_RDWR)
-    for sock in _private_sockets:
+    for sock in _close_on_fork_sockets:
         if sock.fileno() >= 0:
             os.dup2(null, sock.fileno(), inheritable=False)
     os.close(null)
-    _private_sockets.clear()
+    _close_on_fork_sockets.clear()
     if workers:
         workers.clear()
         # The shared wakeup descriptor would deliver the child's signals to the parent's loop.

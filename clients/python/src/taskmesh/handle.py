@@ -9,7 +9,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeVar, cast
 
-from .connection import Connection, within
+from .connection import Connection, with_timeout
 from .errors import (
     RefusedError,
     TaskFailedError,
@@ -38,11 +38,11 @@ __all__ = ["Handle", "Status", "TaskInfo"]
 R = TypeVar("R")
 Difference = Literal["type", "queue", "data"]
 
-#: How long one read waits for a task to finish before it is repeated, in seconds.
-AWAIT = 20.0
-LEAST_AWAIT = 1.0
-#: The pause between reads if the nodes allow no waiting or are unreachable.
-POLL = 0.25
+#: How long one read waits for a task to finish before it is repeated.
+LONG_POLL_SECONDS = 20.0
+MIN_LONG_POLL_SECONDS = 1.0
+#: The delay between reads if the nodes allow no waiting or are unreachable.
+POLL_SECONDS = 0.25
 FINISHED = (
     task_pb2.TASK_STATUS_COMPLETED,
     task_pb2.TASK_STATUS_DEAD,
@@ -81,17 +81,19 @@ class Handle(Generic[R]):
         :raises TaskFailedError: if the task is dead or was cancelled
         :raises TimeoutError: if the wait times out, which does not cancel the task
         """
-        return self._result_of(self._connection.background.run(self._within(timeout)))
+        return self._result_of(self._connection.background.run(self._wait_with_timeout(timeout)))
 
     async def aresult(self, timeout: Duration | None = None) -> R:
-        return self._result_of(await self._connection.background.arun(self._within(timeout)))
+        return self._result_of(
+            await self._connection.background.arun(self._wait_with_timeout(timeout))
+        )
 
     def wait(self, timeout: Duration | None = None) -> TaskInfo:
         """Waits until the task has finished with any outcome."""
-        return TaskInfo.of(self._connection.background.run(self._within(timeout)))
+        return TaskInfo.of(self._connection.background.run(self._wait_with_timeout(timeout)))
 
     async def await_(self, timeout: Duration | None = None) -> TaskInfo:
-        return TaskInfo.of(await self._connection.background.arun(self._within(timeout)))
+        return TaskInfo.of(await self._connection.background.arun(self._wait_with_timeout(timeout)))
 
     def info(self) -> TaskInfo:
         return self._connection.run(self._info())
@@ -163,10 +165,10 @@ class Handle(Generic[R]):
 
         :returns: False if the task already has an event of this name, whose value is kept
         """
-        return self._connection.run(self._send_event(self._event(name, value)))
+        return self._connection.run(self._send_event(self._event_request(name, value)))
 
     async def asend_event(self, name: str, value: Any = None) -> bool:
-        return await self._connection.arun(self._send_event(self._event(name, value)))
+        return await self._connection.arun(self._send_event(self._event_request(name, value)))
 
     def steps(self) -> Listing[StepInfo]:
         """The recorded steps, sleeps and events, oldest first. Supports `for` and `async for`."""
@@ -183,7 +185,7 @@ class Handle(Generic[R]):
             rule = f"of task {self.id} does not match the return annotation: {error}"
             raise invalid("result", rule) from error
 
-    def _event(self, name: str, value: Any) -> SendEventRequest:
+    def _event_request(self, name: str, value: Any) -> SendEventRequest:
         try:
             # The receiver's type is unknown, but a value's own class must be able to restore it.
             text, change = encode_as(value, type(value), "value", FOR_ANY_READER)
@@ -224,13 +226,13 @@ class Handle(Generic[R]):
         request = DeleteTaskRequest(id=self.id)
         await self._connection.change(lambda node: node.tasks.DeleteTask, request)
 
-    async def _within(self, timeout: Duration | None) -> task_pb2.Task:
+    async def _wait_with_timeout(self, timeout: Duration | None) -> task_pb2.Task:
         seconds = None if timeout is None else seconds_of(timeout)
-        late = f"task {self.id} was not cancelled and may still finish"
-        return await within(seconds, self._finished(), late)
+        timeout_detail = f"task {self.id} was not cancelled and may still finish"
+        return await with_timeout(seconds, self._poll_until_finished(), timeout_detail)
 
-    async def _finished(self) -> task_pb2.Task:
-        wait = AWAIT
+    async def _poll_until_finished(self) -> task_pb2.Task:
+        wait = LONG_POLL_SECONDS
         while True:
             try:
                 task = await self._get(wait)
@@ -246,11 +248,11 @@ class Handle(Generic[R]):
                 if error.field != "wait":
                     raise
                 # The wait exceeds the nodes' limit.
-                wait = wait / 2 if wait > LEAST_AWAIT else 0
+                wait = wait / 2 if wait > MIN_LONG_POLL_SECONDS else 0
                 continue
             except UnavailableError:
                 pass
-            await asyncio.sleep(POLL)
+            await asyncio.sleep(POLL_SECONDS)
 
     async def _info(self) -> TaskInfo:
         return TaskInfo.of(await self._get(0))
@@ -278,7 +280,7 @@ class Handle(Generic[R]):
             lambda node: node.tasks.SendEvent,
             lambda _: request,
             retry_for=self._connection.retry_for,
-            changes=True,
+            is_write=True,
         )
         return bool(response.created)
 

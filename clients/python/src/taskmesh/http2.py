@@ -20,13 +20,13 @@ from hyperframe.frame import GoAwayFrame
 from .transfer_clock import TransferClock
 
 #: Why the calls of a connection failed, if its peer stopped responding.
-SILENT = "the node did not respond to a ping"
+PING_TIMEOUT_MESSAGE = "the node did not respond to a ping"
 #: Silence is counted in ticks, so that a stall of this process counts as only one.
 TICK_SECONDS = 0.5
 PING_TIMEOUT_TICKS = 4
-#: An upload asks for a receipt this often, which is twice a second at 512 kbit/s.
-RECEIPT_BYTES = 32_768
-#: The smallest limit that HTTP/2 allows. A receipt cannot be requested within a frame.
+#: An upload requests an acknowledgement this often, which is twice a second at 512 kbit/s.
+ACK_INTERVAL_BYTES = 32_768
+#: The smallest limit that HTTP/2 allows. An acknowledgement can only be requested between frames.
 MAX_FRAME_BYTES = 16_384
 #: A longer pause within a message is not caused by the speed of the link.
 MAX_FRAME_SECONDS = 1.0
@@ -38,7 +38,7 @@ class Http2Protocol(H2Protocol):
     """Any received byte shows that the peer is alive, because a ping can wait behind megabytes.
 
     :param ping_after: the seconds of silence after which the peer is pinged. None turns off pings
-        and receipts.
+        and upload acknowledgements.
     """
 
     processor: Processor
@@ -56,7 +56,7 @@ class Http2Protocol(H2Protocol):
         #: The value of `_silent_ticks` when the unanswered ping was sent.
         self._pinged_at: int | None = None
         #: How many streams had been opened when the peer last sent something.
-        self._streams_heard = 0
+        self._streams_at_last_receive = 0
         self._ticker: asyncio.TimerHandle | None = None
 
     @property
@@ -67,19 +67,21 @@ class Http2Protocol(H2Protocol):
         super().connection_made(transport)
         self.processor = Processor(self, self._clock)
         if self._ping_after is not None:
-            self.connection.data_send_process = self.processor.request_receipt  # type: ignore[method-assign]
+            self.connection.data_send_process = self.processor.request_ack  # type: ignore[method-assign]
             self._schedule_tick(self._ping_after)
 
     def data_received(self, data: bytes) -> None:
         self._silent_ticks, self._pinged_at = 0, None
-        self._streams_heard = self.connection.streams_started
+        self._streams_at_last_receive = self.connection.streams_started
         if not self.connection.is_closing():
             super().data_received(data)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         if self._ticker is not None:
             self._ticker.cancel()
-        self.processor.close(SILENT if self._has_timed_out else "the connection was closed")
+        self.processor.close(
+            PING_TIMEOUT_MESSAGE if self._has_timed_out else "the connection was closed"
+        )
 
     def abort(self) -> None:
         """Unlike a close, this does not wait for unsent data or for TLS to shut down."""
@@ -99,7 +101,10 @@ class Http2Protocol(H2Protocol):
         if connection.is_closing():
             return
         self._silent_ticks += 1
-        is_in_use = bool(self.processor.streams) or connection.streams_started > self._streams_heard
+        is_in_use = (
+            bool(self.processor.streams)
+            or connection.streams_started > self._streams_at_last_receive
+        )
         is_silent = self._silent_ticks * TICK_SECONDS >= ping_after
         if self._has_timed_out:
             self.abort()
@@ -118,22 +123,22 @@ class Processor(EventsProcessor):
         self._clock = clock
         self.is_draining = False
         self._downloads: WeakKeyDictionary[Stream, Download] = WeakKeyDictionary()
-        #: When each unacknowledged SETTINGS frame was sent. grpclib's first two are not receipts.
-        self._receipts: deque[float | None] = deque([None, None])
-        self._receipt_at_bytes = RECEIPT_BYTES
+        #: When each unacknowledged SETTINGS frame was sent. None for grpclib's own first two.
+        self._pending_acks: deque[float | None] = deque([None, None])
+        self._next_ack_at_bytes = ACK_INTERVAL_BYTES
         # h2 treats every GOAWAY as the end of the connection.
         handlers = self.connection._connection._frame_dispatch_table
         self._terminate = handlers[GoAwayFrame]
         handlers[GoAwayFrame] = self._receive_goaway
 
-    def request_receipt(self) -> None:
+    def request_ack(self) -> None:
         """Called after each DATA frame. Many peers are otherwise silent during an upload.
 
         An empty SETTINGS frame is acknowledged like a ping, but gRPC servers do not limit its rate.
         """
-        if self.connection.data_sent >= self._receipt_at_bytes:
-            self._receipt_at_bytes = self.connection.data_sent + RECEIPT_BYTES
-            self._receipts.append(time.monotonic())
+        if self.connection.data_sent >= self._next_ack_at_bytes:
+            self._next_ack_at_bytes = self.connection.data_sent + ACK_INTERVAL_BYTES
+            self._pending_acks.append(time.monotonic())
             self.connection._connection.update_settings({})
             self.connection.flush()
 
@@ -142,7 +147,7 @@ class Processor(EventsProcessor):
         self.connection._connection.max_outbound_frame_size = MAX_FRAME_BYTES
 
     def process_settings_acknowledged(self, event: SettingsAcknowledged) -> None:
-        if self._receipts and (sent_at := self._receipts.popleft()) is not None:
+        if self._pending_acks and (sent_at := self._pending_acks.popleft()) is not None:
             self._clock.transferred(sent_at)
 
     def process_data_received(self, event: DataReceived) -> None:

@@ -16,12 +16,12 @@ from typing import Any
 from .branches import Branches
 
 #: The attribute that holds what a coroutine, async generator or generator awaits, by prefix.
-AWAITED = {"cr": "await", "ag": "await", "gi": "yieldfrom"}
-PROXIES = ("async_generator_asend", "async_generator_athrow", "coroutine_wrapper")
+AWAITED_ATTRIBUTES = {"cr": "await", "ag": "await", "gi": "yieldfrom"}
+PROXY_TYPES = ("async_generator_asend", "async_generator_athrow", "coroutine_wrapper")
 
 
 class Idleness:
-    """A snapshot. Create it in the handler's event loop.
+    """A snapshot of what the handler awaits. Create it in the handler's event loop.
 
     :param waits: futures that only the SDK resolves
     """
@@ -122,13 +122,15 @@ def _awaited_by(
 def frames_of(task: Any) -> Iterator[FrameType]:
     """Outermost first."""
     call = task.get_coro()
-    while kind := next((kind for kind in AWAITED if getattr(call, f"{kind}_frame", None)), None):
+    while kind := next(
+        (kind for kind in AWAITED_ATTRIBUTES if getattr(call, f"{kind}_frame", None)), None
+    ):
         yield getattr(call, f"{kind}_frame")
         # An executing coroutine awaits nothing, and reading the attribute can crash CPython 3.11.
         if kind != "ag" and getattr(call, f"{kind}_running", False):
             return
-        call = getattr(call, f"{kind}_{AWAITED[kind]}")
-        if type(call).__name__ in PROXIES:
+        call = getattr(call, f"{kind}_{AWAITED_ATTRIBUTES[kind]}")
+        if type(call).__name__ in PROXY_TYPES:
             found = gc.get_referents(call)
             call = next((one for one in found if isasyncgen(one) or iscoroutine(one)), None)
 

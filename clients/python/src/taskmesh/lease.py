@@ -5,53 +5,55 @@ from __future__ import annotations
 import math
 import time
 
-#: The most unanswered keepalives to track. Late responses to older ones are ignored.
-MOST_ASKED = 64
+#: The limit on keepalives that await a response. Late responses to older ones are ignored.
+MAX_PENDING_KEEPALIVES = 64
 #: The factor by which the slowest response time decays with each faster response.
-FORGETTING = 0.9
+DECAY_FACTOR = 0.9
 
 
 class Lease:
-    """Counts from when a keepalive was sent. The leader counts from its response, which is later,
+    """Starts when a keepalive was sent. The leader starts it at its response, which is later,
     so this worker's lease always expires first, however long the response was delayed.
     """
 
     def __init__(self) -> None:
         self._sequence = 0
-        self._asked_at: dict[int, float] = {}
+        self._sent_at: dict[int, float] = {}
         #: By the monotonic clock. Handlers' threads read it, too.
-        self.ends_at = -math.inf
+        self.expires_at = -math.inf
         #: The slowest recent response time, in seconds.
-        self.slowest_answer = 0.0
+        self.slowest_response_seconds = 0.0
 
     @property
     def is_held(self) -> bool:
-        return time.monotonic() < self.ends_at
+        return time.monotonic() < self.expires_at
 
     def revoke(self) -> None:
         """Ends the lease now. Grants that are still in flight do not renew it."""
-        self.ends_at = -math.inf
-        self._asked_at.clear()
+        self.expires_at = -math.inf
+        self._sent_at.clear()
 
-    def ask(self) -> int:
+    def begin_renewal(self) -> int:
         """Returns the sequence number for a keepalive that is sent now."""
         self._sequence += 1
-        self._asked_at[self._sequence] = time.monotonic()
-        self._asked_at.pop(self._sequence - MOST_ASKED, None)
+        self._sent_at[self._sequence] = time.monotonic()
+        self._sent_at.pop(self._sequence - MAX_PENDING_KEEPALIVES, None)
         return self._sequence
 
     def grant(self, sequence: int, seconds: float) -> float | None:
-        """Returns when the keepalive was sent, or None if it was already answered or forgotten."""
-        asked_at = self._asked_at.get(sequence)
-        if asked_at is None:
+        """Returns when the keepalive was sent, or None if it is no longer pending."""
+        sent_at = self._sent_at.get(sequence)
+        if sent_at is None:
             return None
-        self.answered(asked_at)
+        self.record_response(sent_at)
         # Earlier keepalives can only grant an earlier expiry.
-        self._asked_at = {at: when for at, when in self._asked_at.items() if at > sequence}
-        self.ends_at = max(self.ends_at, asked_at + seconds)
-        return asked_at
+        self._sent_at = {number: at for number, at in self._sent_at.items() if number > sequence}
+        self.expires_at = max(self.expires_at, sent_at + seconds)
+        return sent_at
 
-    def answered(self, asked_at: float) -> None:
-        """:param asked_at: by the monotonic clock"""
-        took = time.monotonic() - asked_at
-        self.slowest_answer = max(took, self.slowest_answer * FORGETTING)
+    def record_response(self, sent_at: float) -> None:
+        """:param sent_at: by the monotonic clock"""
+        response_seconds = time.monotonic() - sent_at
+        self.slowest_response_seconds = max(
+            response_seconds, self.slowest_response_seconds * DECAY_FACTOR
+        )

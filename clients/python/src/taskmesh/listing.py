@@ -34,21 +34,21 @@ class Listing(Generic[T]):
         self._limit = limit
 
     def __iter__(self) -> Iterator[T]:
-        after, left = "", self._limit
-        while left > 0:
-            items, after = self._connection.run(self._fetch(after))
-            for item in islice(items, left):
-                left -= 1
+        cursor, remaining = "", self._limit
+        while remaining > 0:
+            items, cursor = self._connection.run(self._fetch(cursor))
+            for item in islice(items, remaining):
+                remaining -= 1
                 yield item
-            if after == "":
+            if cursor == "":
                 return
 
     async def __aiter__(self) -> AsyncIterator[T]:
-        after, left = "", self._limit
-        while left > 0:
-            items, after = await self._connection.arun(self._fetch(after))
-            for item in islice(items, left):
-                left -= 1
+        cursor, remaining = "", self._limit
+        while remaining > 0:
+            items, cursor = await self._connection.arun(self._fetch(cursor))
+            for item in islice(items, remaining):
+                remaining -= 1
                 yield item
-            if after == "":
+            if cursor == "":
                 return

@@ -21,8 +21,15 @@ from .dial import seeds_of
 from .errors import RefusedError, TaskmeshError, UnavailableError
 from .gen.cluster_service_pb2 import GetClusterRequest
 from .gen.operation_pb2 import Operation
-from .node import CONNECT_SECONDS, Method, Node, Reach
-from .outcomes import Fate, judged, no_node, not_accepted, outcome_unknown, problem_of
+from .node import CONNECT_SECONDS, Method, Node, Reachability
+from .outcomes import (
+    CallOutcome,
+    classify_failure,
+    no_node,
+    not_accepted,
+    outcome_unknown,
+    problem_of,
+)
 from .transfer_clock import TransferClock
 
 T = TypeVar("T")
@@ -34,28 +41,27 @@ STREAMS_VERSION = 4
 #: The mesh version that introduced debouncing, edits, deletion, key scopes and retention.
 TASK_CONTROL_VERSION = 4
 
-#: All times are in seconds.
-TRY = 2.0
-LONGEST_TRY = 10.0
-LOOK = 0.5
+TRY_TIMEOUT_SECONDS = 2.0
+MAX_TRY_TIMEOUT_SECONDS = 10.0
+DISCOVERY_TIMEOUT_SECONDS = 0.5
 #: Rediscover the leader this often even if calls succeed: a former leader forwards them.
-LEADER_IS_FRESH = 2.0
+LEADER_REFRESH_SECONDS = 2.0
 #: The leader discovery interval while a streamed call has no response.
-SLOW_CALL = 0.75
+SLOW_CALL_SECONDS = 0.75
 #: How long the commit and the response of a streamed call may take after its latest start.
-RESPONSE_GRACE = 10.0
+RESPONSE_GRACE_SECONDS = 10.0
 #: A stream is abandoned after this long without a heartbeat. It doubles for each resend.
-SILENCE = 3.0
+HEARTBEAT_TIMEOUT_SECONDS = 3.0
 #: How long reads avoid a node that did not respond.
-AVOID = 2.0
+AVOID_SECONDS = 2.0
 #: How long a proxy's timeout is remembered, and the shortest plausible one.
-PROXY_TIMEOUT_MEMORY, MIN_PROXY_TIMEOUT = 600.0, 0.9
-FIRST_PAUSE, LONGEST_PAUSE = 0.025, 0.1
+PROXY_TIMEOUT_TTL_SECONDS, MIN_PROXY_TIMEOUT_SECONDS = 600.0, 0.9
+FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.025, 0.1
 #: How long an operation stays valid, which is far longer than it is retried.
-OPERATION_LIFETIME = 120.0
+OPERATION_LIFETIME_SECONDS = 120.0
 
 
-class SilentStream(Exception):
+class HeartbeatTimeout(Exception):
     """A stream has missed its heartbeats. A proxy answers HTTP/2 pings for a frozen node."""
 
 
@@ -72,13 +78,13 @@ class Mesh:
         self._batches: dict[asyncio.Future[Any], tuple[Callable[[], object], str]] = {}
         self._resending = asyncio.Lock()
         self._proxy_timeout, self._proxy_timeout_until = math.inf, 0.0
-        self._looked_at = 0.0
-        self._look: asyncio.Task[None] | None = None
+        self._discovered_at = 0.0
+        self._discovery: asyncio.Task[None] | None = None
         #: How far log time is ahead of this machine's clock, as a rejection reported.
         self._log_time_ahead_ms = 0
 
     @property
-    def longest_wait(self) -> float:
+    def max_wait_seconds(self) -> float:
         """For a read that waits. A proxy that times out may also mark the node as failed."""
         return self._proxy_timeout / 2 if time.monotonic() < self._proxy_timeout_until else math.inf
 
@@ -88,8 +94,8 @@ class Mesh:
         request: Callable[[bool], Any],
         *,
         retry_for: float,
-        changes: bool = False,
-        first_try: float = TRY,
+        is_write: bool = False,
+        first_try_seconds: float = TRY_TIMEOUT_SECONDS,
         stream: Method | None = None,
         on_delivery: Callable[[int], None] | None = None,
     ) -> Any:
@@ -97,63 +103,79 @@ class Mesh:
 
         :param request: builds the request, given whether it may already have reached a node
         :param retry_for: how long new tries may start
-        :param changes: whether the call is a write. A write goes to the leader first, and a lost
+        :param is_write: whether the call is a write. A write goes to the leader first, and a lost
             response leaves its outcome unknown
         :param stream: the stream that carries `method`, used if the mesh supports it
         :param on_delivery: replaces `Delivery.count` of the current call
         """
-        if on_delivery is None and changes and (delivery := current_delivery.get()):
+        if on_delivery is None and is_write and (delivery := current_delivery.get()):
             on_delivery = delivery.count
-        ends_at, losses, silence = self._clock.now() + retry_for, 0, SILENCE
-        pause, within, sent, may_be_done = FIRST_PAUSE, first_try, False, False
+        deadline, lost_responses, heartbeat_timeout = (
+            self._clock.now() + retry_for,
+            0,
+            HEARTBEAT_TIMEOUT_SECONDS,
+        )
+        backoff, try_timeout, was_sent, may_be_applied = (
+            FIRST_BACKOFF_SECONDS,
+            first_try_seconds,
+            False,
+            False,
+        )
         error: TaskmeshError = no_node(f"cannot connect to {', '.join(self._nodes)}")
         while True:
-            await self._know_leader()
-            for node in self._in_order(changes):
-                if not await self._is_in_reach(node):
+            await self._refresh_leader()
+            for node in self._nodes_by_preference(is_write):
+                if not await self._is_reachable(node):
                     continue
-                sent_at, message = time.monotonic(), request(sent)
+                sent_at, message = time.monotonic(), request(was_sent)
                 if on_delivery is not None:
                     on_delivery(1)
                 try:
                     if stream is None or self._version < STREAMS_VERSION:
-                        return await node.ask(method, message, within)
-                    if losses == 0:
-                        return await self._ask_on_stream(node, stream, message, ends_at, silence)
-                    if losses == 1:
-                        return await self._resend(node, method, message, ends_at)
+                        return await node.call(method, message, try_timeout)
+                    if lost_responses == 0:
+                        return await self._call_on_stream(
+                            node, stream, message, deadline, heartbeat_timeout
+                        )
+                    if lost_responses == 1:
+                        return await self._resend(node, method, message, deadline)
                     # A proxy may be closing the connection for its total size.
                     async with self._resending:
-                        return await self._resend(node, method, message, ends_at)
-                except SilentStream:
+                        return await self._resend(node, method, message, deadline)
+                except HeartbeatTimeout:
                     # The next stream may lead to another node. A unary call has no heartbeats.
-                    sent, may_be_done, silence, self._leader = True, changes, 2 * silence, None
+                    was_sent, may_be_applied, heartbeat_timeout, self._leader = (
+                        True,
+                        is_write,
+                        2 * heartbeat_timeout,
+                        None,
+                    )
                     break
                 except RpcError as failure:
-                    self._note_proxy_timeout(failure, time.monotonic() - sent_at)
-                    fate, error = judged(failure)
-                    if fate is Fate.REFUSED:
+                    self._record_proxy_timeout(failure, time.monotonic() - sent_at)
+                    outcome, error = classify_failure(failure)
+                    if outcome is CallOutcome.REJECTED:
                         # A temporary rejection does not reveal the outcome of an earlier try.
                         is_temporary = isinstance(error, UnavailableError)
-                        if may_be_done and (is_temporary or error.code == "rate_limited"):
+                        if may_be_applied and (is_temporary or error.code == "rate_limited"):
                             error = outcome_unknown()
                         raise error from failure
-                    sent = True
-                    if fate is Fate.NOT_DONE and on_delivery is not None:
+                    was_sent = True
+                    if outcome is CallOutcome.NOT_APPLIED and on_delivery is not None:
                         on_delivery(-1)
                     if node.address == self._leader:
                         self._leader = None
-                    if fate is Fate.LOST:
-                        may_be_done, losses = changes, losses + 1
-                        node.avoided_until = time.monotonic() + AVOID
+                    if outcome is CallOutcome.LOST:
+                        may_be_applied, lost_responses = is_write, lost_responses + 1
+                        node.avoided_until = time.monotonic() + AVOID_SECONDS
                         break
-            if self._clock.now() + pause >= ends_at:
-                if may_be_done:
+            if self._clock.now() + backoff >= deadline:
+                if may_be_applied:
                     raise outcome_unknown()
-                raise not_accepted(error) if changes else error
-            await asyncio.sleep(pause * random.uniform(1, 2))
-            pause = min(2 * pause, LONGEST_PAUSE)
-            within = max(first_try, min(2 * within, LONGEST_TRY))
+                raise not_accepted(error) if is_write else error
+            await asyncio.sleep(backoff * random.uniform(1, 2))
+            backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
+            try_timeout = max(first_try_seconds, min(2 * try_timeout, MAX_TRY_TIMEOUT_SECONDS))
 
     async def change(self, method: Method, request: Any, *, retry_for: float) -> Any:
         """Applies a write once, even if it is resent. `request` must have an `operation` field."""
@@ -162,9 +184,9 @@ class Mesh:
         async def send(expires_at_ms: int) -> Any:
             operation.expires_at_ms = expires_at_ms
             request.operation.CopyFrom(operation)
-            return await self.call(method, lambda _: request, retry_for=retry_for, changes=True)
+            return await self.call(method, lambda _: request, retry_for=retry_for, is_write=True)
 
-        return await self.in_log_time(send)
+        return await self.with_log_time_expiry(send)
 
     async def is_upgraded(self, retry_for: float, version: int = REQUIRED_VERSION) -> bool:
         """Older nodes would silently ignore the fields that this version introduced."""
@@ -179,65 +201,68 @@ class Mesh:
             self._version = cluster.version
         return self._version >= version
 
-    async def in_log_time(self, send: Callable[[int], Awaitable[T]]) -> T:
+    async def with_log_time_expiry(self, send: Callable[[int], Awaitable[T]]) -> T:
         """Sends a request with an expiry, and resends it once if it is rejected for clock skew."""
-        ends_at_ms = round((time.time() + OPERATION_LIFETIME) * 1000)
+        local_expiry_ms = round((time.time() + OPERATION_LIFETIME_SECONDS) * 1000)
         try:
-            return await send(ends_at_ms + self._log_time_ahead_ms)
+            return await send(local_expiry_ms + self._log_time_ahead_ms)
         except TaskmeshError as error:
             problem = problem_of(error.__cause__) if error.code == "expired" else None
             if problem is None or problem.log_time_ms == 0:
                 raise
             self._log_time_ahead_ms = problem.log_time_ms - round(time.time() * 1000)
-            return await send(ends_at_ms + self._log_time_ahead_ms)
+            return await send(local_expiry_ms + self._log_time_ahead_ms)
 
     def close(self) -> None:
         for node in self._nodes.values():
             node.channel.abort()
 
     async def reachable_node(self) -> Node | None:
-        await self._know_leader()
-        for node in self._in_order(changes=False):
-            if await self._is_in_reach(node):
+        await self._refresh_leader()
+        for node in self._nodes_by_preference(is_write=False):
+            if await self._is_reachable(node):
                 return node
         return None
 
-    async def _is_in_reach(self, node: Node) -> bool:
+    async def _is_reachable(self, node: Node) -> bool:
         """Callers do not wait for an address that has never connected once another has."""
-        is_doubtful = node.reach is Reach.NEVER and any(
+        is_unverified = node.reachability is Reachability.NEVER and any(
             other.channel.has_connected for other in self._nodes.values()
         )
-        return await node.channel.is_ready(0 if is_doubtful else CONNECT_SECONDS)
+        return await node.channel.is_ready(0 if is_unverified else CONNECT_SECONDS)
 
-    def _note_proxy_timeout(self, failure: RpcError, seconds: float) -> None:
-        if failure.http_status == HTTPStatus.GATEWAY_TIMEOUT and seconds >= MIN_PROXY_TIMEOUT:
+    def _record_proxy_timeout(self, failure: RpcError, seconds: float) -> None:
+        if (
+            failure.http_status == HTTPStatus.GATEWAY_TIMEOUT
+            and seconds >= MIN_PROXY_TIMEOUT_SECONDS
+        ):
             self._proxy_timeout = seconds
-            self._proxy_timeout_until = time.monotonic() + PROXY_TIMEOUT_MEMORY
+            self._proxy_timeout_until = time.monotonic() + PROXY_TIMEOUT_TTL_SECONDS
 
-    async def _ask_on_stream(
-        self, node: Node, method: Method, request: Any, ends_at: float, silence: float
+    async def _call_on_stream(
+        self, node: Node, method: Method, request: Any, deadline: float, heartbeat_timeout: float
     ) -> Any:
-        size_bytes, start_within = request.ByteSize(), max(0.0, ends_at - self._clock.now())
+        size_bytes, start_within = request.ByteSize(), max(0.0, deadline - self._clock.now())
         stream = node.stream_for(method, size_bytes)
         response = stream.send(request, size_bytes, start_within)
         abandon = partial(stream.abandon, response)
-        received, heard_at = stream.received, self._clock.now()
+        received, received_at = stream.received, self._clock.now()
 
         def check() -> None:
-            nonlocal received, heard_at
+            nonlocal received, received_at
             if stream.received != received:
-                received, heard_at = stream.received, self._clock.now()
-            elif self._clock.now() - heard_at > silence:
-                raise SilentStream
+                received, received_at = stream.received, self._clock.now()
+            elif self._clock.now() - received_at > heartbeat_timeout:
+                raise HeartbeatTimeout
 
         return await self._await_batch(
-            node, response, abandon, start_within + RESPONSE_GRACE, check
+            node, response, abandon, start_within + RESPONSE_GRACE_SECONDS, check
         )
 
-    async def _resend(self, node: Node, method: Method, request: Any, ends_at: float) -> Any:
+    async def _resend(self, node: Node, method: Method, request: Any, deadline: float) -> Any:
         """Uses a unary call, because a proxy may have ended the stream for its total size."""
-        seconds = max(TRY, ends_at - self._clock.now())
-        response = asyncio.create_task(node.ask(method, request, seconds))
+        seconds = max(TRY_TIMEOUT_SECONDS, deadline - self._clock.now())
+        response = asyncio.create_task(node.call(method, request, seconds))
         return await self._await_batch(node, response, response.cancel, seconds)
 
     async def _await_batch(
@@ -252,20 +277,23 @@ class Mesh:
 
         :raises RpcError: as a unary call does
         """
-        gives_up_at = self._clock.now() + seconds
+        deadline = self._clock.now() + seconds
         self._batches[response] = abandon, node.address
         try:
             while True:
-                await asyncio.wait({response}, timeout=SLOW_CALL)
+                await asyncio.wait({response}, timeout=SLOW_CALL_SECONDS)
                 if response.cancelled():
                     raise RpcError(Status.CANCELLED, "the leader changed")
                 if response.done():
                     return response.result()
-                if self._clock.now() >= gives_up_at:
+                if self._clock.now() >= deadline:
                     raise RpcError(Status.DEADLINE_EXCEEDED, "no response in time")
                 check()
-                if self._look is None and time.monotonic() - self._looked_at >= SLOW_CALL / 2:
-                    self._look = asyncio.create_task(self._ask_for_leader(waits_for_all=True))
+                if (
+                    self._discovery is None
+                    and time.monotonic() - self._discovered_at >= SLOW_CALL_SECONDS / 2
+                ):
+                    self._discovery = asyncio.create_task(self._discover_leader(waits_for_all=True))
         finally:
             del self._batches[response]
             if not response.done():
@@ -274,62 +302,64 @@ class Mesh:
                 # If this task was cancelled, asyncio would log the error as never retrieved.
                 response.exception()
 
-    def _in_order(self, changes: bool) -> list[Node]:
+    def _nodes_by_preference(self, is_write: bool) -> list[Node]:
         """Addresses that have worked come first, since any node forwards to the leader.
 
         Among them, changes prefer the leader and reads prefer the others.
         """
         now = time.monotonic()
 
-        def rank(node: Node) -> tuple[Reach, bool, bool]:
-            is_avoided = not changes and node.avoided_until > now
-            return node.reach, is_avoided, (node.address == self._leader) != changes
+        def rank(node: Node) -> tuple[Reachability, bool, bool]:
+            is_avoided = not is_write and node.avoided_until > now
+            return node.reachability, is_avoided, (node.address == self._leader) != is_write
 
         return sorted(random.sample(list(self._nodes.values()), len(self._nodes)), key=rank)
 
-    async def _know_leader(self) -> None:
-        is_old = time.monotonic() - self._looked_at > LEADER_IS_FRESH
-        if self._look is None and (self._leader is None or is_old):
-            self._look = asyncio.create_task(self._ask_for_leader())
-        if self._look is not None and self._leader is None:
-            await asyncio.shield(self._look)
+    async def _refresh_leader(self) -> None:
+        is_stale = time.monotonic() - self._discovered_at > LEADER_REFRESH_SECONDS
+        if self._discovery is None and (self._leader is None or is_stale):
+            self._discovery = asyncio.create_task(self._discover_leader())
+        if self._discovery is not None and self._leader is None:
+            await asyncio.shield(self._discovery)
 
-    async def _ask_for_leader(self, waits_for_all: bool = False) -> None:
+    async def _discover_leader(self, waits_for_all: bool = False) -> None:
         """Queries all nodes in parallel, until one of them names a leader.
 
         :param waits_for_all: a deposed leader may respond first, and still name itself
         """
-        self._looked_at = time.monotonic()
-        asked = [asyncio.create_task(self._ask(node)) for node in self._nodes.values()]
+        self._discovered_at = time.monotonic()
+        queries = [asyncio.create_task(self._query_leader(node)) for node in self._nodes.values()]
         try:
-            for told in asyncio.as_completed(asked):
-                if await told and not waits_for_all:
+            for found_leader in asyncio.as_completed(queries):
+                if await found_leader and not waits_for_all:
                     return
         finally:
-            for task in asked:
+            for task in queries:
                 task.cancel()
-            self._look = None
+            self._discovery = None
 
-    def _learn_members(self, addresses: Sequence[str]) -> None:
+    def _update_members(self, addresses: Sequence[str]) -> None:
         known = {*self._seeds, *addresses}
         self._nodes = {address: node for address, node in self._nodes.items() if address in known}
         for address in known:
             node = self._nodes.get(address)
-            if node is None or not node.shows(self._channels):
+            if node is None or not node.has_current_tls(self._channels):
                 # The token may be allowed only for a local proxy, and not for the nodes behind it.
                 with suppress(RefusedError):
                     self._nodes[address] = Node(address, self._channels, self._clock)
                     self._nodes[address].channel.connect()
 
-    async def _ask(self, node: Node) -> bool:
-        if not await self._is_in_reach(node):
+    async def _query_leader(self, node: Node) -> bool:
+        if not await self._is_reachable(node):
             return False
         request = GetClusterRequest(without_counts=True)
         try:
-            cluster = await node.ask(lambda node: node.cluster.GetCluster, request, LOOK)
+            cluster = await node.call(
+                lambda node: node.cluster.GetCluster, request, DISCOVERY_TIMEOUT_SECONDS
+            )
         except RpcError:
             return False
-        self._learn_members([member.address for member in cluster.members])
+        self._update_members([member.address for member in cluster.members])
         if cluster.leader_address == "" or (self._leader and cluster.term < self._term):
             return False
         self._version = cluster.version

@@ -15,20 +15,21 @@ from .transfer_clock import TransferClock
 CONNECT_SECONDS = 0.5
 
 
-class Reach(enum.IntEnum):
-    """In order of preference. The addresses that the nodes name may be firewalled."""
+class Reachability(enum.IntEnum):
+    """In order of preference. The addresses that the nodes advertise may be firewalled."""
 
     REACHABLE = enum.auto()
     UNTRIED = enum.auto()
     #: It was reachable before the latest attempt.
     LOST = enum.auto()
+    #: Every connection attempt has failed.
     NEVER = enum.auto()
 
 
 class Node:
     def __init__(self, address: str, channels: Channels, clock: TransferClock) -> None:
         self.address = address
-        self._opened_with = channels.state
+        self._tls_state = channels.state
         self.channel = channels.open(address, clock=clock)
         self.tasks = Service(task_service_pb2)
         self.cluster = Service(cluster_service_pb2)
@@ -38,18 +39,18 @@ class Node:
         self.avoided_until = 0.0
         self._streams: dict[str, CallStream] = {}
 
-    def shows(self, channels: Channels) -> bool:
+    def has_current_tls(self, channels: Channels) -> bool:
         """Whether the channel uses the current TLS files. Unreadable files count as unchanged."""
-        return channels.state in ((), self._opened_with)
+        return channels.state in ((), self._tls_state)
 
     @property
-    def reach(self) -> Reach:
+    def reachability(self) -> Reachability:
         channel = self.channel
         if channel.has_failed or channel.connecting_seconds > CONNECT_SECONDS:
-            return Reach.LOST if channel.has_connected else Reach.NEVER
-        return Reach.REACHABLE if channel.has_connected else Reach.UNTRIED
+            return Reachability.LOST if channel.has_connected else Reachability.NEVER
+        return Reachability.REACHABLE if channel.has_connected else Reachability.UNTRIED
 
-    async def ask(self, method: Method, request: Any, timeout: float) -> Any:
+    async def call(self, method: Method, request: Any, timeout: float) -> Any:
         """:raises RpcError: if the call fails"""
         return await self.channel.unary(method(self), request, timeout)
 

@@ -24,7 +24,7 @@ from .gen.external_worker_service_pb2 import (
     WorkRequest,
     WorkResponse,
 )
-from .http2 import SILENT
+from .http2 import PING_TIMEOUT_MESSAGE
 from .lease import Lease
 from .outcomes import error_of, problem_of
 from .rotation import Rotation
@@ -45,13 +45,13 @@ TIMEOUT_INTERVALS = 2
 #: An interval that overran by this factor was a stall of this process, and does not count.
 STALL_FACTOR = 1.5
 #: A stream that has lasted this long resets the timeout.
-CALM_SECONDS = 30.0
+STABLE_STREAM_SECONDS = 30.0
 #: A stream that has lasted this long counts as progress, even if it carried no task.
-STEADY_SECONDS = 1.0
+PROGRESS_AFTER_SECONDS = 1.0
 #: Streams that may be reset without progress before another address is tried.
 MAX_RESETS_AT_ADDRESS = 6
 #: The backoff once every address has failed.
-FIRST_WAIT_SECONDS, MAX_WAIT_SECONDS = 0.05, 2.0
+FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.05, 2.0
 #: Detects a frozen node while the timeout allows for a large message.
 PING_AFTER_SECONDS = 3.0
 #: Limits the assignments that a lease can wait behind.
@@ -61,12 +61,12 @@ KEEPALIVES_PER_LEASE = 4
 MAX_KEEPALIVE_SECONDS = 0.2
 WORK = Service(external_worker_service_pb2).Work
 #: Every node would reject the worker.
-FINAL = {Status.INVALID_ARGUMENT, Status.PERMISSION_DENIED}
+FATAL_STATUSES = {Status.INVALID_ARGUMENT, Status.PERMISSION_DENIED}
 
 
 @dataclass
-class Attachment:
-    """One stream."""
+class StreamState:
+    """The state of one stream to a node."""
 
     address: str
     opened_at: float = field(default_factory=time.monotonic)
@@ -75,7 +75,7 @@ class Attachment:
     sent_bytes: int = 0
     #: Unanswered keepalives: the sequence of each, and `sent_bytes` at that time.
     keepalives: deque[tuple[int, int]] = field(default_factory=deque)
-    #: What was sent before the latest keepalive that has been answered.
+    #: The bytes that were sent before the latest acknowledged keepalive.
     delivered_bytes: int = 0
     #: The size of the message that the node is sending, if it announced one.
     incoming_bytes: int = 0
@@ -89,7 +89,7 @@ class Attachment:
         self.sent_bytes += request.ByteSize()
         self.outbox.put_nowait(request)
 
-    def answered(self, sequence: int) -> None:
+    def record_response(self, sequence: int) -> None:
         while self.keepalives and self.keepalives[0][0] <= sequence:
             _, self.delivered_bytes = self.keepalives.popleft()
 
@@ -98,8 +98,8 @@ class NodeStream:
     """
     :param lease: measures the round trips
     :param hello: describes the worker, given the number of the stream
-    :param receive: takes every message, including the welcome
-    :param beat: called several times in each lease, to send a keepalive
+    :param receive: handles every message, including the welcome
+    :param send_keepalive: called several times per lease
     :param on_reset: called with the address if a stream is reset, perhaps by a proxy
     """
 
@@ -110,37 +110,42 @@ class NodeStream:
         lease: Lease,
         hello: Callable[[int], ExternalWorkerHello],
         receive: Callable[[WorkResponse], None],
-        beat: Callable[[], None],
+        send_keepalive: Callable[[], None],
         on_reset: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._seeds, self._channels, self._lease = seeds, channels, lease
         # Workers that are started together spread over the nodes.
         self.nodes = random.sample(seeds, len(seeds))
-        self._hello, self._receive, self._beat, self._on_reset = hello, receive, beat, on_reset
+        self._hello, self._receive, self._send_keepalive, self._on_reset = (
+            hello,
+            receive,
+            send_keepalive,
+            on_reset,
+        )
         self._rotation = Rotation()
-        self._attachments = 0
+        self._stream_count = 0
         #: Set between the welcome and the end of a stream.
-        self._open: Attachment | None = None
+        self._open_stream: StreamState | None = None
         #: Streams that have failed since one last made progress.
         self._failures = 0
         #: Nodes abandoned as unresponsive since the last stable stream.
-        self._silences = 0
+        self._timeouts = 0
         #: From the latest welcome.
         self._short_lease_seconds: float | None = None
-        self._spare_seconds = 0.0
+        self._min_timeout_seconds = 0.0
         #: The length of the latest lease.
         self._lease_seconds = 0.0
         self._is_hello_stale = False
 
     @property
     def is_open(self) -> bool:
-        return self._open is not None
+        return self._open_stream is not None
 
     async def run(self) -> NoReturn:
         """:raises TaskmeshError: if the mesh rejects the worker"""
         address = self._rotation.next(self.nodes)
         while True:
-            stream = Attachment(address)
+            stream = StreamState(address)
             reason = await self._serve(stream)
             if stream.was_reset:
                 self._on_reset(address)
@@ -153,21 +158,21 @@ class NodeStream:
             if not stream.was_reset or self._failures > MAX_RESETS_AT_ADDRESS:
                 address = self._rotation.next(self.nodes)
             if rounds := self._failures // len(self.nodes):
-                wait = doubled(FIRST_WAIT_SECONDS, rounds, MAX_WAIT_SECONDS)
+                wait = exponential_backoff(FIRST_BACKOFF_SECONDS, rounds, MAX_BACKOFF_SECONDS)
                 await asyncio.sleep(wait * random.uniform(0.5, 1))
 
     def send(self, **kind: Any) -> None:
-        """Drops the message before the welcome, after which the worker resends what matters."""
-        if self._open is not None:
-            self._open.send(WorkRequest(**kind))
+        """Drops the message before the welcome, after which the worker resends its state."""
+        if self._open_stream is not None:
+            self._open_stream.send(WorkRequest(**kind))
 
     def hello_changed(self) -> None:
         self._is_hello_stale = not self.is_open
-        self.send(hello=self._hello(self._attachments))
+        self.send(hello=self._hello(self._stream_count))
 
-    async def _serve(self, stream: Attachment) -> str:
+    async def _serve(self, stream: StreamState) -> str:
         """Returns why the stream ended."""
-        self._attachments += 1
+        self._stream_count += 1
         try:
             channel = self._channels.open(
                 stream.address,
@@ -180,69 +185,71 @@ class NodeStream:
                 raise
             # Its certificate is being renewed.
             return str(error)
-        stream.send(WorkRequest(hello=self._hello(self._attachments)))
-        beating: asyncio.Task[None] | None = None
-        waiting: asyncio.Task[None] | None = None
+        stream.send(WorkRequest(hello=self._hello(self._stream_count)))
+        keepalive_task: asyncio.Task[None] | None = None
+        timeout_task: asyncio.Task[None] | None = None
 
         def receive(message: WorkResponse) -> None:
-            nonlocal beating, waiting
+            nonlocal keepalive_task, timeout_task
             if timeout.expired():
                 return
             if message.HasField("welcome"):
-                self._welcomed(stream, message.welcome)
-                if beating is not None:
-                    beating.cancel()
-                beating = asyncio.create_task(self._keep_beating())
-            restarts_timeout = self._note(stream, message)
+                self._on_welcome(stream, message.welcome)
+                if keepalive_task is not None:
+                    keepalive_task.cancel()
+                keepalive_task = asyncio.create_task(self._keepalive_loop())
+            restarts_timeout = self._record_progress(stream, message)
             self._receive(message)
             if restarts_timeout:
-                if waiting is not None:
-                    waiting.cancel()
-                waiting = asyncio.create_task(self._expire(stream, timeout))
+                if timeout_task is not None:
+                    timeout_task.cancel()
+                timeout_task = asyncio.create_task(self._expire(stream, timeout))
 
         try:
             async with asyncio.timeout(None) as timeout:
-                waiting = asyncio.create_task(self._expire(stream, timeout))
+                timeout_task = asyncio.create_task(self._expire(stream, timeout))
                 await channel.duplex(WORK, stream.outbox, receive)
             return "the node closed the stream"
         except TimeoutError:
             if channel.has_connected:
                 self._rotation.reached(stream.address)
-            if not self._rotation.is_doubtful(stream.address):
-                self._silences += 1
+            if not self._rotation.is_unverified(stream.address):
+                self._timeouts += 1
             return "the node did not renew the lease" if self.is_open else "no response in time"
         except RpcError as failure:
             problem = problem_of(failure)
-            if problem is not None and failure.status in FINAL:
+            if problem is not None and failure.status in FATAL_STATUSES:
                 raise error_of(problem) from failure
-            stream.was_reset = self.is_open and problem is None and str(failure) != SILENT
+            stream.was_reset = (
+                self.is_open and problem is None and str(failure) != PING_TIMEOUT_MESSAGE
+            )
             return str(failure)
         finally:
-            self._open = None
-            for task in (beating, waiting):
+            self._open_stream = None
+            for task in (keepalive_task, timeout_task):
                 if task is not None:
                     task.cancel()
             channel.close()
 
-    def _welcomed(self, stream: Attachment, welcome: WorkerWelcome) -> None:
+    def _on_welcome(self, stream: StreamState, welcome: WorkerWelcome) -> None:
         if not self.is_open:
-            self._lease.answered(stream.opened_at)
+            self._lease.record_response(stream.opened_at)
         long_ms = welcome.long_lease_ms or welcome.lease_ms
         self._short_lease_seconds = min(welcome.lease_ms, long_ms) / 1000
         self._lease_seconds = self._lease_seconds or long_ms / 1000
-        self._spare_seconds = min(FIRST_TIMEOUT_SECONDS, long_ms / 1000 * LONG_LEASE_SHARE)
-        # The node names itself first, perhaps by another name, and must not be its own successor.
-        itself, *others = welcome.nodes or [stream.address]
-        self.nodes = list(dict.fromkeys([stream.address, *others, itself, *self._seeds]))
+        self._min_timeout_seconds = min(FIRST_TIMEOUT_SECONDS, long_ms / 1000 * LONG_LEASE_SHARE)
+        # The node lists itself first, perhaps by another name. It must not be the next one tried.
+        own_address, *others = welcome.nodes or [stream.address]
+        self.nodes = list(dict.fromkeys([stream.address, *others, own_address, *self._seeds]))
         self._rotation.reached(stream.address)
-        self._open = stream
+        self._open_stream = stream
         if self._is_hello_stale:
             self.hello_changed()
 
-    def _note(self, stream: Attachment, message: WorkResponse) -> bool:
+    def _record_progress(self, stream: StreamState, message: WorkResponse) -> bool:
         """Records the stream's progress. Returns whether the timeout starts again."""
         kind, age = message.WhichOneof("kind"), time.monotonic() - stream.opened_at
-        if kind in ("assignments", "endings") or (kind == "lease" and age > STEADY_SECONDS):
+        if kind in ("assignments", "endings") or (kind == "lease" and age > PROGRESS_AFTER_SECONDS):
             stream.has_progressed = True
             self._failures = 0
         if kind == "incoming_bytes":
@@ -251,30 +258,32 @@ class NodeStream:
             stream.incoming_bytes = 0
             return True
         elif kind == "lease":
-            stream.answered(message.lease.sequence)
+            stream.record_response(message.lease.sequence)
             self._lease_seconds = message.lease.lease_ms / 1000
-            if age > CALM_SECONDS:
-                self._silences = 0
+            if age > STABLE_STREAM_SECONDS:
+                self._timeouts = 0
         return kind in ("welcome", "lease")
 
-    async def _keep_beating(self) -> None:
+    async def _keepalive_loop(self) -> None:
         while (seconds := self._short_lease_seconds) is not None:
             await asyncio.sleep(min(MAX_KEEPALIVE_SECONDS, seconds / KEEPALIVES_PER_LEASE))
-            self._beat()
+            self._send_keepalive()
 
-    async def _expire(self, stream: Attachment, timeout: asyncio.Timeout) -> None:
+    async def _expire(self, stream: StreamState, timeout: asyncio.Timeout) -> None:
         """Ends the stream unless this is cancelled by the next lease."""
         now = asyncio.get_running_loop().time
         interval = self._timeout_seconds(stream.address) / TIMEOUT_INTERVALS
-        counted = 0
-        while counted < TIMEOUT_INTERVALS + round(self._transfer_seconds(stream) / interval):
+        silent_intervals = 0
+        while silent_intervals < TIMEOUT_INTERVALS + round(
+            self._transfer_seconds(stream) / interval
+        ):
             since, transferred = now(), stream.clock.stopped_seconds
             await asyncio.sleep(interval)
             if stream.clock.stopped_seconds > transferred:
                 # Older nodes do not announce large messages.
-                counted = 0
+                silent_intervals = 0
             elif now() - since < interval * STALL_FACTOR:
-                counted += 1
+                silent_intervals += 1
         timeout.reschedule(now())
 
     def _timeout_seconds(self, address: str) -> float:
@@ -282,21 +291,22 @@ class NodeStream:
         if self._short_lease_seconds is not None:
             seconds = max(
                 self._short_lease_seconds / 2,
-                self._spare_seconds,
-                self._lease.slowest_answer * ROUND_TRIPS_TO_SWITCH,
+                self._min_timeout_seconds,
+                self._lease.slowest_response_seconds * ROUND_TRIPS_TO_SWITCH,
             )
         # An address that may be firewalled must not delay the return to one that has worked.
-        if self._rotation.is_doubtful(address):
+        if self._rotation.is_unverified(address):
             return min(MAX_TIMEOUT_SECONDS, seconds * (1 + self._failures / 8))
-        return doubled(seconds, self._silences, MAX_TIMEOUT_SECONDS)
+        return exponential_backoff(seconds, self._timeouts, MAX_TIMEOUT_SECONDS)
 
-    def _transfer_seconds(self, stream: Attachment) -> float:
-        """For the messages ahead of the next lease. At first, half the lease is kept to reconnect."""
+    def _transfer_seconds(self, stream: StreamState) -> float:
+        """Extra time for messages ahead of the next grant. Half the lease is kept to reconnect,
+        unless a node has already timed out."""
         size_bytes = stream.sent_bytes - stream.delivered_bytes + stream.incoming_bytes
         seconds = min(size_bytes / SLOW_LINK_BYTES_PER_SECOND, self._lease_seconds / 2)
-        return 2 * seconds if self._silences else seconds
+        return 2 * seconds if self._timeouts else seconds
 
 
-def doubled(seconds: float, times: int, limit: float) -> float:
+def exponential_backoff(seconds: float, exponent: int, limit: float) -> float:
     # The exponent is limited because a long outage would overflow a float.
-    return min(limit, seconds * 2.0 ** min(times, 32))
+    return min(limit, seconds * 2.0 ** min(exponent, 32))

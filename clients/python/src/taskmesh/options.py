@@ -81,7 +81,7 @@ class Submission:
         return pairs
 
 
-def each(values: str | Sequence[str]) -> Sequence[str]:
+def as_sequence(values: str | Sequence[str]) -> Sequence[str]:
     """A single string is one item, not a sequence of characters."""
     return (values,) if isinstance(values, str) and values else values
 
@@ -95,7 +95,7 @@ def wire_text(value: Key) -> str:
 
 
 def wire_after(after: Any) -> list[str]:
-    tasks = [after] if isinstance(after, Handle) else each(after)
+    tasks = [after] if isinstance(after, Handle) else as_sequence(after)
     return [task.id if isinstance(task, Handle) else task for task in tasks]
 
 
@@ -131,7 +131,7 @@ def wire_retention(retention: Retention) -> task_pb2.TaskRetention:
 DURATION = "seconds or a timedelta"
 KEY = "a string, an integer or a UUID"
 #: For each option: its field in the request, its conversion and the values that it accepts.
-ON_THE_WIRE: dict[str, tuple[str, Callable[[Any], Any], str]] = {
+WIRE_FIELDS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "queue": ("queue", wire_text, "a string"),
     "priority": (
         "priority",
@@ -142,7 +142,7 @@ ON_THE_WIRE: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "backoff": ("backoff", wire_backoff, 'a Backoff, such as Backoff(delay=1, type="fixed")'),
     "timeout": ("timeout_ms", milliseconds, DURATION),
     "deadline": ("deadline_ms", milliseconds, DURATION),
-    "requires": ("requires", each, "a list of labels"),
+    "requires": ("requires", as_sequence, "a list of labels"),
     "delay": ("delay_ms", milliseconds, f"{DURATION}, or run_at for a datetime"),
     "run_at": ("run_at_ms", wire_run_at, "a datetime, or delay for a duration"),
     "idempotency_key": ("idempotency_key", wire_text, KEY),
@@ -185,8 +185,8 @@ def submission_of(
     for name, value in with_trace_context(options).items():
         if name not in Options.__annotations__:
             raise invalid(name, UNKNOWN_OPTION)
-        if value is not None and name in ON_THE_WIRE:
-            wire_name, convert, expected = ON_THE_WIRE[name]
+        if value is not None and name in WIRE_FIELDS:
+            wire_name, convert, expected = WIRE_FIELDS[name]
             with converting(name, value, expected):
                 task.MergeFrom(SubmitTaskRequest(**{wire_name: convert(value)}))
     return task

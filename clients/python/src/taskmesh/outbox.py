@@ -71,9 +71,11 @@ def submit(database: Any, task: Any, /, *args: Any, **kwargs: Any) -> str:
         raise invalid("database", "must be a DB-API connection or cursor")
     with (
         _row_of(task, args, kwargs) as row,
-        nullcontext(database) if hasattr(database, "execute") else closing(database.cursor()) as on,
+        nullcontext(database)
+        if hasattr(database, "execute")
+        else closing(database.cursor()) as executor,
     ):
-        result = on.execute(_INSERT, row)
+        result = executor.execute(_INSERT, row)
         if inspect.iscoroutine(result):
             result.close()
             raise invalid("database", "is asynchronous; use `await outbox.asubmit(...)`")
@@ -100,16 +102,16 @@ def _row_of(task: object, args: Any, kwargs: Any) -> Iterator[tuple[str, str, st
     """Yields the parameters of the INSERT, inside the app's client middleware."""
     app: App | None
     if isinstance(task, Task):
-        app, given = task.app, task.submission(*args, **kwargs)
+        app, original = task.app, task.submission(*args, **kwargs)
     elif isinstance(task, Submission) and not args and kwargs.keys() <= {"app"}:
-        app, given = kwargs.get("app"), task
+        app, original = kwargs.get("app"), task
     else:
         raise invalid("task", "must be a declared task and its arguments, or a Submission")
     # Middleware may edit the options, which the task's declaration shares.
-    options = given.options.copy()
+    options = original.options.copy()
     if isinstance(metadata := options.get("metadata"), dict):
         options["metadata"] = metadata.copy()
-    submission = Submission(given.type, given.data, options)
+    submission = Submission(original.type, original.data, options)
     with app._client_chain.around(submission) if app else nullcontext():
         encode = partial(app._encode, submission.type) if app else json_of
         request = submission_of(submission.type, submission.data, submission.options, encode)

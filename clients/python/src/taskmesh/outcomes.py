@@ -12,18 +12,18 @@ from .errors import PROXY_LIMIT_HINT, RefusedError, TaskmeshError, UnavailableEr
 from .gen.task_service_pb2 import Problem
 
 
-class Fate(enum.Enum):
+class CallOutcome(enum.Enum):
     """The outcome of a failed call."""
 
-    REFUSED = enum.auto()
+    REJECTED = enum.auto()
     #: The node is not the leader and could not find one.
-    NOT_DONE = enum.auto()
+    NOT_APPLIED = enum.auto()
     #: The response was lost, so the call may have been applied.
     LOST = enum.auto()
 
 
 #: The statuses that gRPC or a proxy reports if the node's response did not arrive.
-LOST = {
+LOST_STATUSES = {
     Status.UNAVAILABLE,
     Status.DEADLINE_EXCEEDED,
     Status.CANCELLED,
@@ -34,19 +34,21 @@ LOST = {
 }
 
 
-def judged(failure: RpcError) -> tuple[Fate, TaskmeshError]:
+def classify_failure(failure: RpcError) -> tuple[CallOutcome, TaskmeshError]:
     problem = problem_of(failure)
     if failure.http_status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
         message = f"a proxy rejected the request as too large (HTTP 413); {PROXY_LIMIT_HINT}"
-        return Fate.REFUSED, RefusedError("body_too_large", message)
+        return CallOutcome.REJECTED, RefusedError("body_too_large", message)
     if problem is None:
         error = no_node(f"{failure.status.name}: {failure}")
-        return (Fate.LOST if failure.status in LOST else Fate.REFUSED), error
+        return (
+            CallOutcome.LOST if failure.status in LOST_STATUSES else CallOutcome.REJECTED
+        ), error
     if problem.code in ("not_leader", "no_leader", "wrong_node"):
-        return Fate.NOT_DONE, error_of(problem)
+        return CallOutcome.NOT_APPLIED, error_of(problem)
     if problem.code == "outcome_unknown":
-        return Fate.LOST, error_of(problem)
-    return Fate.REFUSED, error_of(problem)
+        return CallOutcome.LOST, error_of(problem)
+    return CallOutcome.REJECTED, error_of(problem)
 
 
 def problem_of(failure: object) -> Problem | None:
@@ -64,8 +66,8 @@ def error_of(problem: Problem) -> TaskmeshError:
     )
 
 
-def no_node(why: str) -> UnavailableError:
-    return UnavailableError("no_node", f"no node responded: {why}")
+def no_node(reason: str) -> UnavailableError:
+    return UnavailableError("no_node", f"no node responded: {reason}")
 
 
 def not_accepted(error: TaskmeshError) -> TaskmeshError:

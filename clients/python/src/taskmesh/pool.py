@@ -17,11 +17,11 @@ from typing import Any
 from .app import App, Task
 from .attempt import LEASE_EXPIRED, Attempt, Outcome, failed_outside_handler, notify_middleware
 from .errors import invalid, is_retryable
-from .forks import private
+from .forks import close_on_fork
 from .gen.task_log_pb2 import TaskLogLine
 from .gen.worker_service_pb2 import TaskReport
 from .lease import Lease
-from .pool_child import DEADLINE, LENGTH, AppLocation, frame, serve
+from .pool_child import DEADLINE_FORMAT, LENGTH_FORMAT, AppLocation, frame, serve
 
 REAP_SECONDS = 0.01
 
@@ -30,15 +30,16 @@ class Child:
     """A process that runs one task at a time, and leads the group of all processes that it starts."""
 
     def __init__(self, location: AppLocation) -> None:
-        self._socket, their_socket = map(private, socket.socketpair())
-        self._lifeline, their_lifeline = map(private, socket.socketpair())
-        self._lifeline.setblocking(False)
+        self._socket, child_socket = map(close_on_fork, socket.socketpair())
+        self._watchdog_socket, child_watchdog_socket = map(close_on_fork, socket.socketpair())
+        self._watchdog_socket.setblocking(False)
         self._socket.setblocking(False)
         # A fork would copy locks held by other threads, and the application's connections.
         self.process = multiprocessing.get_context("spawn").Process(
-            target=serve, args=(location, their_socket, their_lifeline, logging.getLogger().level)
+            target=serve,
+            args=(location, child_socket, child_watchdog_socket, logging.getLogger().level),
         )
-        with their_socket, their_lifeline:
+        with child_socket, child_watchdog_socket:
             self.process.start()
         self.tasks_run = self.resident_bytes = 0
         self.is_killed = self._is_ready = self._has_request = False
@@ -50,7 +51,7 @@ class Child:
             self._is_ready = True
         if not attempt.begin():
             return None
-        self.kill_at(lease.ends_at)
+        self.kill_at(lease.expires_at)
         request = frame((attempt.assigned.SerializeToString(), attempt.process_start_limit()))
         await asyncio.get_running_loop().sock_sendall(self._socket, request)
         self._has_request = True
@@ -69,7 +70,7 @@ class Child:
                 }
 
     def drain(self) -> None:
-        """The end of its requests tells the process that the worker is shutting down."""
+        """Half-closes the socket, which signals that the worker is shutting down."""
         if self._has_request:
             with suppress(OSError):
                 self._socket.shutdown(socket.SHUT_WR)
@@ -77,14 +78,14 @@ class Child:
     def kill_at(self, deadline: float) -> None:
         """Sets the time at which the watchdog kills the process, even if the worker is frozen."""
         with suppress(OSError):
-            self._lifeline.send(DEADLINE.pack(deadline))
+            self._watchdog_socket.send(DEADLINE_FORMAT.pack(deadline))
 
     def kill(self) -> None:
         if not self.is_killed:
             self.is_killed = True
             self.process.kill()
             # The watchdog kills the rest of the group.
-            self._lifeline.close()
+            self._watchdog_socket.close()
 
     async def close(self) -> str:
         """Returns how the process exited."""
@@ -100,7 +101,7 @@ class Child:
         return f"code {code}" if code >= 0 else f"signal {-code} ({signal.strsignal(-code)})"
 
     async def _receive(self) -> Any:
-        (size,) = LENGTH.unpack(await self._read(LENGTH.size))
+        (size,) = LENGTH_FORMAT.unpack(await self._read(LENGTH_FORMAT.size))
         return pickle.loads(await self._read(size))
 
     async def _read(self, size: int) -> bytearray:
@@ -140,7 +141,7 @@ class ProcessPool:
 
     def lease_renewed(self) -> None:
         for child in self._busy:
-            child.kill_at(self._lease.ends_at)
+            child.kill_at(self._lease.expires_at)
 
     async def close(self) -> None:
         for child in self._busy:
@@ -187,8 +188,10 @@ class ProcessPool:
         child.kill_at(math.inf)
         if outcome is not None:
             attempt.finish(outcome)
-        is_spent = child.tasks_run >= self._max_tasks or child.resident_bytes > self._max_bytes
-        if is_spent or child.is_killed:
+        should_recycle = (
+            child.tasks_run >= self._max_tasks or child.resident_bytes > self._max_bytes
+        )
+        if should_recycle or child.is_killed:
             await child.close()
         else:
             self._idle.append(child)

@@ -21,22 +21,22 @@ from types import ModuleType
 
 from . import forks
 from .app import FALLBACK, App
-from .attempt import UNSTARTED, Outcome, current_of, failed_outside_handler, run_function
+from .attempt import UNSTARTED, Outcome, current_task_of, failed_outside_handler, run_function
 from .current_task import CurrentTask, TaskLogHandler
 from .errors import invalid
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.worker_service_pb2 import TaskReport
 
 LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
-LENGTH = struct.Struct("I")
+LENGTH_FORMAT = struct.Struct("I")
 #: A time on the monotonic clock, which all processes share.
-DEADLINE = struct.Struct("d")
+DEADLINE_FORMAT = struct.Struct("d")
 UPDATE_SECONDS = 0.1
 
 
 def frame(message: object) -> bytes:
     data = pickle.dumps(message)
-    return LENGTH.pack(len(data)) + data
+    return LENGTH_FORMAT.pack(len(data)) + data
 
 
 @dataclass(frozen=True)
@@ -72,7 +72,8 @@ class AppLocation:
             self.setup()
         # sys.modules lists a module after those that it imports, so this starts at the entry point.
         found = [
-            getattr(importlib.import_module(at), name, None) for at, name in self.variables[::-1]
+            getattr(importlib.import_module(module_name), name, None)
+            for module_name, name in self.variables[::-1]
         ]
         for module in self.task_modules:
             importlib.import_module(module)
@@ -84,7 +85,9 @@ class AppLocation:
         )
 
 
-def serve(location: AppLocation, sock: socket.socket, lifeline: socket.socket, level: int) -> None:
+def serve(
+    location: AppLocation, sock: socket.socket, watchdog_socket: socket.socket, level: int
+) -> None:
     os.setsid()
     # A service manager may signal every process, but the worker decides when tasks stop.
     # Unlike SIG_IGN, a handler is not inherited by programs that a task runs.
@@ -92,10 +95,10 @@ def serve(location: AppLocation, sock: socket.socket, lifeline: socket.socket, l
         signal.signal(number, lambda *_: None)
     sock.set_inheritable(False)
     sock.setblocking(True)
-    forks.private(sock)
+    forks.close_on_fork(sock)
     if os.fork() == 0:
-        watch(lifeline)
-    lifeline.close()
+        run_watchdog(watchdog_socket)
+    watchdog_socket.close()
     forks.workers.add(sock)
     redirection = ExitStack()
     try:
@@ -112,22 +115,22 @@ def serve(location: AppLocation, sock: socket.socket, lifeline: socket.socket, l
     updates = Updates(sock)
     sock.sendall(frame("ready"))
     with redirection, sock.makefile("rb") as requests:
-        while header := requests.read(LENGTH.size):
-            request, start_limit = pickle.loads(requests.read(*LENGTH.unpack(header)))
+        while header := requests.read(LENGTH_FORMAT.size):
+            request, start_limit = pickle.loads(requests.read(*LENGTH_FORMAT.unpack(header)))
             run(app, TaskToRun.FromString(request), start_limit, updates)
 
 
-def watch(lifeline: socket.socket) -> None:
+def run_watchdog(watchdog_socket: socket.socket) -> None:
     """Kills the process group when the worker dies or its lease expires.
 
     This is a separate process, because a task that holds the GIL would block a thread.
     """
     try:
-        lifeline.settimeout(None)
-        while data := lifeline.recv(1024 * DEADLINE.size):
-            (deadline,) = DEADLINE.unpack(data[-DEADLINE.size :])
+        watchdog_socket.settimeout(None)
+        while data := watchdog_socket.recv(1024 * DEADLINE_FORMAT.size):
+            (deadline,) = DEADLINE_FORMAT.unpack(data[-DEADLINE_FORMAT.size :])
             seconds = max(0, deadline - time.monotonic())
-            lifeline.settimeout(None if seconds == math.inf else seconds)
+            watchdog_socket.settimeout(None if seconds == math.inf else seconds)
     finally:
         os.killpg(0, signal.SIGKILL)
 
@@ -141,7 +144,7 @@ class Updates:
         self._is_running = threading.Event()
         #: Ensures that no update follows the outcome.
         self._lock = threading.Lock()
-        threading.Thread(target=self._keep_sending, name="taskmesh-updates", daemon=True).start()
+        threading.Thread(target=self._send_loop, name="taskmesh-updates", daemon=True).start()
 
     def is_draining(self) -> bool:
         """The worker closes its side of the socket when it starts to shut down."""
@@ -159,7 +162,7 @@ class Updates:
             self._is_running.clear()
             self._send(TaskReport(**outcome).SerializeToString())
 
-    def _keep_sending(self) -> None:
+    def _send_loop(self) -> None:
         while self._is_running.wait():
             time.sleep(UPDATE_SECONDS)
             with self._lock:
@@ -175,7 +178,7 @@ class Updates:
 
 
 def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> None:
-    current = current_of(assigned)
+    current = current_task_of(assigned)
     current.is_draining = updates.is_draining
     updates.begin(current)
     outcome: Outcome

@@ -28,7 +28,7 @@ class Permit:
         self.starts_until = math.inf
         #: The length to request. A permit that expires in transit would idle a distant worker.
         self.needed_seconds = PERMIT_SECONDS
-        self._ends_at = self._last_start_limit = -math.inf
+        self._expires_at = self._last_start_limit = -math.inf
         self._last_round_trip = 0.0
         self._recall_index = 0
         #: The tasks up to the recall index that may still start; None: all but prefetched ones.
@@ -37,13 +37,13 @@ class Permit:
         #: Recall indexes, each with the time from which it can be confirmed.
         self._unconfirmed: deque[tuple[int, float]] = deque()
 
-    def renew(self, asked_at: float, now: float, seconds: float | None = None) -> None:
+    def renew(self, sent_at: float, now: float, seconds: float | None = None) -> None:
         """:param seconds: None if the permit covers only prefetched tasks"""
-        self._ends_at = asked_at + (seconds or PERMIT_SECONDS)
-        self.starts_until = math.inf if seconds is None else self._ends_at
+        self._expires_at = sent_at + (seconds or PERMIT_SECONDS)
+        self.starts_until = math.inf if seconds is None else self._expires_at
         # One slow round trip is a stall. It must not lengthen the wait of a later pause or cancel.
-        round_trip = min(now - asked_at, self._last_round_trip)
-        self._last_round_trip = now - asked_at
+        round_trip = min(now - sent_at, self._last_round_trip)
+        self._last_round_trip = now - sent_at
         needed = 2 * round_trip + PERMIT_SLACK_SECONDS
         self.needed_seconds = min(max(needed, PERMIT_SECONDS), MAX_PERMIT_SECONDS)
 
@@ -61,16 +61,16 @@ class Permit:
 
     def admit(self, fence: int, now: float) -> float | None:
         """Returns the start limit of an arriving prefetched task, or None if it must be returned."""
-        if now >= self._ends_at or fence <= self._recall_index:
+        if now >= self._expires_at or fence <= self._recall_index:
             return None
-        return self._limit(now + START_SECONDS)
+        return self._cap_start_limit(now + START_SECONDS)
 
     def admit_to_process(self, deferrals: int, now: float) -> float:
         """Returns the start limit for a pool process, which cannot see a recall. The limit doubles
         each time that the task misses it, so that a starved process still makes progress."""
         if self.starts_until == math.inf:
             return math.inf
-        return self._limit(now + START_SECONDS * 2 ** min(deferrals, 10))
+        return self._cap_start_limit(now + START_SECONDS * 2 ** min(deferrals, 10))
 
     def recalled_index(self, now: float) -> int | None:
         """The highest recall index whose tasks can no longer start."""
@@ -78,7 +78,7 @@ class Permit:
             self._recalled_index, _ = self._unconfirmed.popleft()
         return self._recalled_index
 
-    def _limit(self, wanted: float) -> float:
-        limit = min(wanted, self._ends_at)
+    def _cap_start_limit(self, requested: float) -> float:
+        limit = min(requested, self._expires_at)
         self._last_start_limit = max(self._last_start_limit, limit)
         return limit

@@ -21,8 +21,8 @@ from .gen.presence_service_pb2 import HoldRequest, HoldResponse
 HOLD = Service(presence_service_pb2).Hold
 
 PING_SECONDS = 1.0
-VOUCH_SECONDS = 10.0
-#: A balancer may have picked a backend that is gone. It doubles with each timeout, for slow links.
+RESPONSE_TIMEOUT_SECONDS = 10.0
+#: Short, as a load balancer may pick a dead backend. It doubles with each timeout, for slow links.
 FIRST_RESPONSE_SECONDS = 1.0
 CHECK_SECONDS = 0.05
 FIRST_RETRY_SECONDS, MAX_RETRY_SECONDS = 0.025, 1.0
@@ -113,8 +113,8 @@ class Presence:
             nonlocal sent_at
             sent_at = time.monotonic()
             outbox.put_nowait(ping)
-            # A close is no evidence before the second ping, nor after so long a silence.
-            seconds = VOUCH_SECONDS if is_established else slot.first_response_seconds
+            # A witness ignores a close before the second ping or after this long without a ping.
+            seconds = RESPONSE_TIMEOUT_SECONDS if is_established else slot.first_response_seconds
             deadline.reschedule(loop.time() + seconds)
 
         def receive(response: HoldResponse) -> None:
@@ -123,7 +123,7 @@ class Presence:
                 return
             deadline.reschedule(None)
             if response.vouches:
-                self.cover.vouched(slot.number, sent_at)
+                self.cover.extend(slot.number, sent_at)
             if is_established:
                 timer = loop.call_later(PING_SECONDS, send)
             else:
@@ -146,13 +146,15 @@ class Presence:
                     await channel.duplex(HOLD, outbox, receive)
         except TimeoutError:
             if not is_established:
-                slot.first_response_seconds = min(VOUCH_SECONDS, 2 * slot.first_response_seconds)
+                slot.first_response_seconds = min(
+                    RESPONSE_TIMEOUT_SECONDS, 2 * slot.first_response_seconds
+                )
         except RpcError:
             is_abrupt = is_established
         finally:
             if timer is not None:
                 timer.cancel()
-        self.cover.ended(slot.number, time.monotonic())
+        self.cover.on_stream_closed(slot.number, time.monotonic())
         if is_abrupt:
             self.cover.expose(grace, time.monotonic())
         self._stream_ended.set()

@@ -1,4 +1,4 @@
-"""Finds out whether a failed run's calls depended on a step's error.
+"""Determines whether a failed run's calls depended on a step's error.
 
 A call that followed the error in another branch may be a fallback or an unrelated sibling. A probe
 calls the handler again without effects, and withholds the error. If the handler still makes all
@@ -23,14 +23,14 @@ MAX_SINGLE_PROBES = 20
 
 def probe(current: CurrentTask, handler: Callable[[], Any]) -> None:
     for task in _probes(current):
-        with suppress(Exception, asyncio.CancelledError), running(task), task._mesh.run:
+        with suppress(Exception, asyncio.CancelledError), running(task), task._worker_link.run:
             handler()
 
 
 async def aprobe(current: CurrentTask, handler: Callable[[], Any]) -> None:
     async def call(task: CurrentTask) -> None:
-        task._mesh.run.own_current_task()
-        with suppress(Exception, asyncio.CancelledError), running(task), task._mesh.run:
+        task._worker_link.run.attach_current_task()
+        with suppress(Exception, asyncio.CancelledError), running(task), task._worker_link.run:
             await handler()
 
     for task in _probes(current):
@@ -40,16 +40,16 @@ async def aprobe(current: CurrentTask, handler: Callable[[], Any]) -> None:
 
 def _probes(current: CurrentTask) -> Iterator[CurrentTask]:
     """Yields the context for each call of the handler, and voids the errors that it clears."""
-    steps = current._mesh.steps
-    doubtful = steps.failures.doubtful
-    groups = [doubtful] + [[one] for one in doubtful[:MAX_SINGLE_PROBES] if len(doubtful) > 1]
+    steps = current._worker_link.steps
+    ambiguous = steps.failures.ambiguous
+    groups = [ambiguous] + [[one] for one in ambiguous[:MAX_SINGLE_PROBES] if len(ambiguous) > 1]
     cleared: list[Failure] = []
     for group in groups:
-        if len(cleared) == len(doubtful) or current._mesh.run.is_stopped():
+        if len(cleared) == len(ambiguous) or current._worker_link.run.is_stopped():
             break
         task = copy.copy(current)
         task.lines = deque(maxlen=0)
-        task._link = current._mesh.for_probe()
+        task._link = current._worker_link.for_probe()
         task._link.steps.start_probe(steps, group)
         try:
             yield task

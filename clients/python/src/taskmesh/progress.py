@@ -41,6 +41,6 @@ def clamped(percent: float) -> float:
     return min(100.0, max(0.0, percent))
 
 
-def ignored(error: Exception) -> str:
+def ignored_warning(error: Exception) -> str:
     """The warning in the task's log."""
     return f"progress was ignored: {error}; pass a number, or JSON of at most {MAX_BYTES} bytes"

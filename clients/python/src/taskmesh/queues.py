@@ -13,7 +13,7 @@ from .mesh import TASK_CONTROL_VERSION
 from .options import optional_ms
 from .task_info import Duration, milliseconds, optional_seconds
 
-PAGE = 100
+PAGE_SIZE = 100
 STATES = ("scheduled", "pending", "running", "completed", "dead", "cancelled")
 
 
@@ -158,14 +158,14 @@ class Queues:
         return await self._connection.arun(self._resume(name))
 
     async def _page(self, after: str) -> Page[Queue]:
-        request = queue_service_pb2.ListQueuesRequest(limit=PAGE, after=after)
-        answer = await self._connection.read(lambda node: node.queues.ListQueues, request)
-        return [Queue.of(queue) for queue in answer.queues], answer.next_after
+        request = queue_service_pb2.ListQueuesRequest(limit=PAGE_SIZE, after=after)
+        response = await self._connection.read(lambda node: node.queues.ListQueues, request)
+        return [Queue.of(queue) for queue in response.queues], response.next_after
 
     async def _get(self, name: str) -> Queue:
         request = queue_service_pb2.GetQueueRequest(name=name)
-        answer = await self._connection.read(lambda node: node.queues.GetQueue, request)
-        return Queue.of(answer.queue)
+        response = await self._connection.read(lambda node: node.queues.GetQueue, request)
+        return Queue.of(response.queue)
 
     async def _limit(
         self,
@@ -197,18 +197,18 @@ class Queues:
         if per_key not in (None, PerKey()):
             await self._connection.require_version("per_key")
         request = queue_service_pb2.LimitQueueRequest(name=name, limits=limits)
-        answer = await self._connection.change(lambda node: node.queues.LimitQueue, request)
-        return Queue.of(answer.queue)
+        response = await self._connection.change(lambda node: node.queues.LimitQueue, request)
+        return Queue.of(response.queue)
 
     async def _pause(self, name: str) -> Queue:
         request = queue_service_pb2.PauseQueueRequest(name=name)
-        answer = await self._connection.change(lambda node: node.queues.PauseQueue, request)
-        return Queue.of(answer.queue)
+        response = await self._connection.change(lambda node: node.queues.PauseQueue, request)
+        return Queue.of(response.queue)
 
     async def _resume(self, name: str) -> Queue:
         request = queue_service_pb2.ResumeQueueRequest(name=name)
-        answer = await self._connection.change(lambda node: node.queues.ResumeQueue, request)
-        return Queue.of(answer.queue)
+        response = await self._connection.change(lambda node: node.queues.ResumeQueue, request)
+        return Queue.of(response.queue)
 
 
 def _rate_of(limits: queue_pb2.QueueLimits | queue_pb2.PerKeyLimits) -> Rate | None:

@@ -1,13 +1,13 @@
 """Makes a replay follow its record, although timers and I/O could change the order of events.
 
 1. Outcomes, timers and task completions reach the handler in their recorded order. A timer that
-   had fired fires at its turn, and one that had not is held back.
+   had fired fires at its recorded position, and one that had not is held back.
 2. New work waits until the handler has repeated the whole record.
 3. If an entry never occurs, the code has changed, and later events overtake it. That is allowed,
    unless it was a call that followed a race, and its branch now does something new instead.
-4. A step's last error stands if the record continues with calls that the handler has not
-  repeated.
-   The step does not run again, and if the error has lost its class, no new work may follow it.
+4. A step's last error is sticky if the record continues with calls that the handler has not
+   repeated. The step does not run again, and if the error has lost its class, no new work may
+   follow it.
 
 Threads have timers that the SDK cannot see. Their outcomes also keep the recorded order, and if
 the handler still does something new, it is replayed with its steps at their original pace.
@@ -31,9 +31,10 @@ from .run import Run, current_branch
 from .step_failures import Failure, StepFailures
 from .step_log import RESERVED_PREFIX, StepLog, Stored
 from .timeouts import Timeouts
-from .turns import END_OF_REPLAY, UNRECORDED, Turn, Turns
+from .turns import END_OF_REPLAY, UNRECORDED_RANK, Turn, Turns
 
-PACED = f"{RESERVED_PREFIX}paced"
+#: Makes the steps of threads take their original time in later replays.
+PACED_MARKER = f"{RESERVED_PREFIX}paced"
 #: How long a replay waits for a stored step that has no entry, while the handler may be busy.
 STEP_WAIT_LIMIT_SECONDS = 5.0
 #: How long a thread waits for an entry while no other thread has an open call.
@@ -67,7 +68,7 @@ class Replay:
         self._last_step = -1.0
         self._is_read = False
         #: By the monotonic clock: when the replay, or its last late branch, started.
-        self._started = time.monotonic()
+        self._started_at = time.monotonic()
         #: Whether this run has gone beyond the record.
         self._is_live = False
         #: The entries that this run has not repeated, by key and in order.
@@ -80,7 +81,7 @@ class Replay:
         #: Missing calls that had followed a race, and that a later event has overtaken.
         self._overtaken: dict[str, Entry] = {}
         self._events_since_call = self._submission_markers = 0
-        #: Unknown timers and tasks that ended during the replay, such as a library's retries.
+        #: Unrecorded timers and tasks that finished during the replay, such as a library's retries.
         self._tentative: list[tuple[str, Branch, bool]] = []
         self._timeouts = Timeouts()
         #: The tasks that wait for their turns to finish, and the delivery of the last that has.
@@ -96,7 +97,7 @@ class Replay:
             self._is_read = True
             self.record.read()
             self._missing = dict(self.record.entries)
-            # Earlier SDKs kept no record, so the positions of the steps stand in for entries.
+            # Earlier SDKs kept no record, so the positions of the steps serve as entries.
             first = min((entry.rank for entry in self._missing.values()), default=END_OF_REPLAY)
             for stored in self._log.results():
                 if stored.position < first:
@@ -144,9 +145,9 @@ class Replay:
                 return divergence
             branches = self._run.branches
             has_native_race = (
-                self.record.has_unstored or self._tentative or branches.has_beaten_timer
+                self.record.has_unstored or self._tentative or branches.has_cancelled_timeout
             )
-            if not (self.open or self.record.has_news):
+            if not (self.open or self.record.has_unstored_calls):
                 if not has_native_race or self._submission_markers == MAX_SUBMISSION_MARKERS:
                     return ""
                 self._submission_markers += 1
@@ -155,11 +156,13 @@ class Replay:
                 self.store()
             return ""
 
-    async def take_place(self, label: str) -> None:
+    async def await_call_order(self, label: str) -> None:
         """Returns when the next call with this label is due, for calls whose order matters."""
         if self.record.entries and not self._is_alone:
             entry = self.record.entries.get(f"+{self.record.next_key(label)}")
-            await self._turn(entry.rank if entry else END_OF_REPLAY, lambda: None, entry is None)
+            await self._await_turn(
+                entry.rank if entry else END_OF_REPLAY, lambda: None, entry is None
+            )
 
     async def admit(self, call: Call, is_started: bool) -> None:
         """Returns when a call without a stored outcome may take effect.
@@ -172,7 +175,7 @@ class Replay:
             return
         if not is_started and self._run.assigned.resumed and not self._is_sequential(call):
             # A call that had lost a race is cancelled again before it can start.
-            await self._turn(END_OF_REPLAY, lambda: None, is_added=not is_known)
+            await self._await_turn(END_OF_REPLAY, lambda: None, is_added=not is_known)
         self._start(call, is_started)
 
     def admit_blocking(self, call: Call, is_started: bool) -> None:
@@ -183,9 +186,9 @@ class Replay:
         self._start(call, is_started)
 
     def _catch_up_blocking(self) -> None:
-        missed = self._block(END_OF_REPLAY)
+        missed = self._block_until_rank(END_OF_REPLAY)
         if missed and not (missed.is_optional or self._is_paced or self._run.is_probe):
-            self._log.append_marker(PACED)
+            self._log.append_marker(PACED_MARKER)
             self._run.suspend(Suspension(snooze_ms=0))
 
     async def deliver(self, call: Call, rank: float | None) -> None:
@@ -194,25 +197,27 @@ class Replay:
         :param rank: applies if the record lacks the call. None for an outcome of this run
         """
         if self._is_sequential(call):
-            self._delivered(call, rank)
+            self._mark_delivered(call, rank)
             if rank is not None and rank < END_OF_REPLAY:
                 self._discard_steps_before(rank)
-        elif rank is not None and rank >= UNRECORDED and self._is_only(call):
+        elif rank is not None and rank >= UNRECORDED_RANK and self._is_only_unrecorded_call(call):
             return
         elif rank is None and not call.is_admitted and call.key in self.record.listed:
-            await self._turn(_after_record(), partial(self._delivered, call, None))
+            await self._await_turn(_after_record(), partial(self._mark_delivered, call, None))
         else:
-            await self._turn(self._rank(call.key, rank), partial(self._delivered, call, rank))
+            await self._await_turn(
+                self._rank(call.key, rank), partial(self._mark_delivered, call, rank)
+            )
 
     def deliver_blocking(self, call: Call, rank: float | None, stored: Stored | None) -> None:
         if stored and self._is_paced and threading.current_thread() is not self._run.thread:
             took_ms = stored.step.finished_at_ms - stored.step.started_at_ms
             self._run.ended.wait(took_ms / 1000)
         if rank is not None and self.record.knows(call.key):
-            self._block(self._rank(call.key, rank) or 0)
-        self._delivered(call, rank)
+            self._block_until_rank(self._rank(call.key, rank) or 0)
+        self._mark_delivered(call, rank)
 
-    def received(self, outcome: object) -> None:
+    def on_received(self, outcome: object) -> None:
         """The handler receives the outcome of a step."""
         with self._run.lock:
             self.latest_error = outcome if isinstance(outcome, Failure) else None
@@ -238,15 +243,15 @@ class Replay:
         branch = self._run.branches.current()
         is_alone = self._is_alone and not self.open and not self._run.branches.unlisted
         call = Call(label, self.record.next_key(label), branch, branch.has_raced, is_alone)
-        if self.latest_error is not None and self.latest_error.may_mislead:
+        if self.latest_error is not None and self.latest_error.is_distinguishable_copy:
             self._changed_errors[call] = self.latest_error
         self.record.counts[label] += 1
         branch.has_cancelled = False
         for timer in branch.timeouts.values():
             timer.calls += 1
         self.idle_wakes = 0
-        self._revive(call.key)
-        self._repeated(call.start_key)
+        self._restore_abandoned(call.key)
+        self._mark_repeated(call.start_key)
         if call.start_key in self.record.entries:
             self._drop_tentative(call)
         if self._overtaken and (entry := self.record.entries.get(call.start_key)):
@@ -281,17 +286,17 @@ class Replay:
 
     def _add_call(self, call: Call) -> None:
         if not call.is_recorded and call.start_key not in self.record.entries:
-            call.is_recorded = self.record.has_news = True
-            self._keep_tentative()
+            call.is_recorded = self.record.has_unstored_calls = True
+            self._commit_tentative()
             self.record.add_call(call)
 
-    def _delivered(self, call: Call, rank: float | None) -> None:
+    def _mark_delivered(self, call: Call, rank: float | None) -> None:
         with self._run.lock:
             is_known = self.record.knows(call.key)
             is_replayed = rank is not None and (
                 call.key in self.record.entries or (rank < END_OF_REPLAY and not is_known)
             )
-            self._repeated(call.key)
+            self._mark_repeated(call.key)
             self._timeouts.current = self.latest_error = None
             self.follows_error = False
             if is_replayed:
@@ -334,7 +339,7 @@ class Replay:
 
     @property
     def _is_alone(self) -> bool:
-        """Whether the caller is the handler itself, and nothing else could happen to it."""
+        """Whether the caller is the handler itself, with no other task or timer."""
         branches = self._run.branches
         is_handler = current_branch() is (self._run.owner or self._run.thread)
         return is_handler and len(branches.tasks) <= 1 and not branches.timers
@@ -344,7 +349,7 @@ class Replay:
         """Like `_is_alone`, for a caller that has an open call."""
         return self._is_alone and len(self.open) == 1
 
-    def _is_only(self, call: Call) -> bool:
+    def _is_only_unrecorded_call(self, call: Call) -> bool:
         """A wait that was the handler's only call has no entry, however early it ended."""
         is_handler = current_branch() is self._run.owner
         return is_handler and len(self.open) == 1 and not self._is_recorded(call)
@@ -358,20 +363,20 @@ class Replay:
 
     @property
     def _is_paced(self) -> bool:
-        return self._log.has(PACED)
+        return self._log.has(PACED_MARKER)
 
     # Errors that the handler has moved past
 
-    async def standing_error(self, step: str) -> Failure | None:
+    async def sticky_error(self, step: str) -> Failure | None:
         """Returns the stored error that takes the place of another call of the step."""
-        if self._standing_error(step) and not self._is_alone:
-            await self._turn(END_OF_REPLAY, lambda: None, is_added=True)
-        return self._standing_error(step)
+        if self._find_sticky_error(step) and not self._is_alone:
+            await self._await_turn(END_OF_REPLAY, lambda: None, is_added=True)
+        return self._find_sticky_error(step)
 
-    def standing_error_blocking(self, step: str) -> Failure | None:
-        if self._standing_error(step):
+    def sticky_error_blocking(self, step: str) -> Failure | None:
+        if self._find_sticky_error(step):
             self._catch_up_blocking()
-        return self._standing_error(step)
+        return self._find_sticky_error(step)
 
     def record_retries(self) -> None:
         """Call it before a nested step, which would otherwise look like a fallback."""
@@ -382,7 +387,7 @@ class Replay:
                     self._add_call(call)
                     self.store()
 
-    def _standing_error(self, step: str) -> Failure | None:
+    def _find_sticky_error(self, step: str) -> Failure | None:
         with self._run.lock:
             failure = self._failures.last_outcome(step)
             if failure is None or failure.call is None:
@@ -393,15 +398,15 @@ class Replay:
             lacks_next_call = self._failures.lacks_next_call(failure)
             return failure if lacks_next_call or self._lacks_later_calls(failure) else None
 
-    def _lacks_later_calls(self, failure: Failure, own: Call | None = None) -> bool:
+    def _lacks_later_calls(self, failure: Failure, own_call: Call | None = None) -> bool:
         """Whether the record continues after the error with calls that this run has not made."""
         position = failure.position or 0
         for entry in (*self._missing.values(), *self._abandoned.values()):
             if entry.key.startswith("+") and entry.rank > position and not entry.is_optional:
                 return True
         for stored in self._log.unreached_after(position):
-            # No replay asks for the steps inside a step that has ended or has yet to start again.
-            may_be_nested = stored.position < self._last_step or bool(self.open - {own})
+            # A replay never reaches the steps inside a step that has finished or not yet restarted.
+            may_be_nested = stored.position < self._last_step or bool(self.open - {own_call})
             if stored.step.kind != STEP_KIND_RUN or not may_be_nested:
                 return not self.is_retried_before(stored.position)
         return False
@@ -413,71 +418,73 @@ class Replay:
     # Timers and tasks
 
     def may_fire(self, timer: Timer) -> bool:
-        """A timer that had not fired must not stand in for the error that a probe withholds."""
+        """A timer that had not fired must not replace the error that a probe withholds."""
         return not self._run.is_probe or timer.key not in self.record.listed
 
     def release(self) -> None:
         self.turns.release()
 
     def timer_set(self, timer: Timer) -> None:
-        self._revive(timer.key)
-        sleep = self._log.find(self.record.sleep_of(timer.key), STEP_KIND_SLEEP)
+        self._restore_abandoned(timer.key)
+        sleep = self._log.find(self.record.sleep_name_of(timer.key), STEP_KIND_SLEEP)
         if entry := self.record.entries.get(timer.key):
             # Nothing can hold back I/O, so the timeout that had interrupted it cannot wait either.
             is_urgent = None if entry.calls is None else partial(self._is_in_io, timer, entry.calls)
             self._queue_timer(timer, entry.rank, is_urgent)
         elif sleep and sleep.step.status != STEP_STATUS_WAITING and self.may_fire(timer):
-            self._queue_timer(timer, UNRECORDED + sleep.step.wake_at_ms)
+            self._queue_timer(timer, UNRECORDED_RANK + sleep.step.wake_at_ms)
         elif sleep and self._log.assigned_at_ms is not None:
-            left = (sleep.step.wake_at_ms - self._log.assigned_at_ms) / 1000
-            timer.shorten(self._run.began + left - time.monotonic())
-        self._run.changed()
+            remaining = (sleep.step.wake_at_ms - self._log.assigned_at_ms) / 1000
+            timer.shorten(self._run.started_at + remaining - time.monotonic())
+        self._run.notify_changed()
 
     def timer_due(self, timer: Timer) -> None:
         if timer.key in self.record.entries or not self.may_fire(timer):
             return
         if timer.key in self.record.listed:
             self._queue_timer(timer, _after_record())
-        elif self._takes_turns(timer):
+        elif self._needs_ordering(timer):
             self._queue_timer(timer, None)
         else:
             self._fire(timer)
 
     async def task_finished(self, branch: Branch) -> None:
-        self._revive(key := branch.key)
-        if not (self.record.knows(key) or self._takes_turns(None)):
-            self._happened(key, branch)
+        self._restore_abandoned(key := branch.key)
+        if not (self.record.knows(key) or self._needs_ordering(None)):
+            self._record_event(key, branch)
             return
         is_delivered = False
 
         def deliver() -> None:
             nonlocal is_delivered
             is_delivered = True
-            is_together = self._last_delivery == self.turns.deliveries
+            is_simultaneous = self._last_delivery == self.turns.deliveries
             self._last_delivery = self.turns.deliveries
-            self._happened(key, branch, is_together=is_together)
+            self._record_event(key, branch, is_simultaneous=is_simultaneous)
 
         rank = self._rank(key, 0) if self.record.knows(key) else None
         self._finished_tasks.add(key)
         try:
-            await self._turn(rank, deliver, is_task_end=True)
+            await self._await_turn(rank, deliver, is_task_end=True)
         except asyncio.CancelledError:
             # The task has done its work, so only a replay of its cancellation discards the result.
             if rank is not None and key not in self.record.entries and not is_delivered:
                 raise
             if not is_delivered:
-                self._happened(key, branch)
+                self._record_event(key, branch)
         finally:
             self._finished_tasks.discard(key)
 
-    def _takes_turns(self, timer: Timer | None) -> bool:
-        return bool(self.open) or self._run.branches.is_contested(timer) or not self.turns.is_empty
+    def _needs_ordering(self, timer: Timer | None) -> bool:
+        return (
+            bool(self.open) or self._run.branches.may_decide_race(timer) or not self.turns.is_empty
+        )
 
     def _queue_timer(
         self, timer: Timer, rank: float | None, is_urgent: Callable[[], bool] | None = None
     ) -> None:
         fire = partial(self._fire, timer)
-        self.turns.add(rank, Turn(timer.loop, fire, lambda: timer.is_over, is_urgent=is_urgent))
+        self.turns.add(rank, Turn(timer.loop, fire, lambda: timer.is_finished, is_urgent=is_urgent))
 
     def _is_in_io(self, timer: Timer, calls: int) -> bool:
         """Whether the timer's task awaits I/O, after this many calls under the timer."""
@@ -491,22 +498,22 @@ class Replay:
     def _fire(self, timer: Timer) -> None:
         with self._run.lock:
             if timer.key not in self.record.entries and self._is_in_io(timer, 0):
-                self.record.note_interruption(timer.key, timer.calls)
-            self.idle_wakes += self._log.has(self.record.sleep_of(timer.key), STEP_KIND_SLEEP)
-            self._happened(timer.key, timer.branch, timer)
-            self._timeouts.fires(timer)
+                self.record.record_interruption(timer.key, timer.calls)
+            self.idle_wakes += self._log.has(self.record.sleep_name_of(timer.key), STEP_KIND_SLEEP)
+            self._record_event(timer.key, timer.branch, timer)
+            self._timeouts.on_fire(timer)
         timer.fire()
-        self._run.changed()
+        self._run.notify_changed()
 
-    def _happened(
-        self, key: str, branch: Branch, timer: Timer | None = None, is_together: bool = False
+    def _record_event(
+        self, key: str, branch: Branch, timer: Timer | None = None, is_simultaneous: bool = False
     ) -> None:
         with self._run.lock:
-            self._repeated(key)
+            self._mark_repeated(key)
             is_error = timer is None and branch.has_failed
-            self.follows_error = is_error or (is_together and self.follows_error)
+            self.follows_error = is_error or (is_simultaneous and self.follows_error)
             if is_error or (timer is not None and not timer.is_sleep):
-                self._failures.interrupted()
+                self._failures.on_interruption()
             if key in self.record.entries:
                 return
             branches = self._run.branches
@@ -515,25 +522,25 @@ class Replay:
             fits = self._events_since_call <= MAX_EVENTS_BETWEEN_CALLS and (
                 bool(self.open) or len(branches.unlisted) <= MAX_UNLISTED
             )
-            if not (is_listed or (fits and (self.open or branches.is_contested(timer)))):
+            if not (is_listed or (fits and (self.open or branches.may_decide_race(timer)))):
                 return
             if is_listed or self._is_live or self._first_missing() is None:
-                self._add(key, bool(self.open), is_together)
+                self._add(key, bool(self.open), is_simultaneous)
             else:
-                self._tentative.append((key, branch, is_together))
+                self._tentative.append((key, branch, is_simultaneous))
 
     def _drop_tentative(self, call: Call) -> None:
         """The branch is still on its recorded path, so its earlier events decided nothing new."""
         self._tentative = [one for one in self._tentative if call.branch not in one[1].lineage()]
 
-    def _keep_tentative(self) -> None:
-        for index, (key, _, is_together) in enumerate(self._tentative):
-            self.record.add(key, is_together and index > 0)
+    def _commit_tentative(self) -> None:
+        for index, (key, _, is_simultaneous) in enumerate(self._tentative):
+            self.record.add(key, is_simultaneous and index > 0)
         self._tentative = []
 
-    def _add(self, key: str, is_news: bool = True, is_together: bool = False) -> None:
-        self.record.add(key, is_together)
-        self.record.has_news |= is_news
+    def _add(self, key: str, involves_call: bool = True, is_simultaneous: bool = False) -> None:
+        self.record.add(key, is_simultaneous)
+        self.record.has_unstored_calls |= involves_call
 
     # The order of events
 
@@ -545,7 +552,7 @@ class Replay:
         is_late = key in self.record.listed and rank < END_OF_REPLAY
         return rank + END_OF_REPLAY + 1 if is_late else rank
 
-    async def _turn(
+    async def _await_turn(
         self,
         rank: float | None,
         deliver: Callable[[], None],
@@ -566,9 +573,9 @@ class Replay:
         finally:
             self.waiting.discard(ready)
             self.turns.schedule()
-            self._run.changed()
+            self._run.notify_changed()
 
-    def _block(self, rank: float) -> Entry | None:
+    def _block_until_rank(self, rank: float) -> Entry | None:
         """Blocks a thread until the entries before the rank have occurred. Returns one that has
         not.
         """
@@ -581,30 +588,32 @@ class Replay:
                     since, last = time.monotonic(), entry
                 is_new = rank == END_OF_REPLAY and not self._is_paced
                 is_quick = is_new or len(self.open) <= 1 or self._run.is_probe
-                patience = THREAD_WAIT_LIMIT_SECONDS if is_quick else entry.patience
-                left = self._run.time_limit(since, patience) - time.monotonic()
+                wait_limit_seconds = (
+                    THREAD_WAIT_LIMIT_SECONDS if is_quick else entry.wait_limit_seconds
+                )
+                remaining = self._run.time_limit(since, wait_limit_seconds) - time.monotonic()
                 if entry.key not in self.record.entries:
                     self._discard(entry.key)
-                elif left > 0 and not self._run.ended.is_set():
-                    self._progress.wait(min(left, THREAD_WAIT_LIMIT_SECONDS))
+                elif remaining > 0 and not self._run.ended.is_set():
+                    self._progress.wait(min(remaining, THREAD_WAIT_LIMIT_SECONDS))
                 else:
                     missed = entry
                     self.overtake(rank, is_added=rank == END_OF_REPLAY, is_overdue=True)
             return missed
 
-    def _repeated(self, key: str) -> None:
+    def _mark_repeated(self, key: str) -> None:
         self._overtaken.pop(key, None)
         if key in self._abandoned:
-            self._revive(key)
+            self._restore_abandoned(key)
         self._discard(key)
 
-    def _revive(self, key: str) -> None:
+    def _restore_abandoned(self, key: str) -> None:
         """A branch that was only late, perhaps behind a semaphore, keeps its recorded order."""
         if not self._abandoned or not self.record.knows(key):
             return
         with self._run.lock:
             if key in self._abandoned:
-                self._started = time.monotonic()
+                self._started_at = time.monotonic()
             since = self.record.listed.get(key)
             since = int(self.record.entries[key].rank) if since is None else since
             for entry in [one for one in self._abandoned.values() if one.rank >= since]:
@@ -619,7 +628,7 @@ class Replay:
                 self.turns.schedule()
 
     def _discard_steps_before(self, rank: float) -> None:
-        """Drops the stand-ins of steps that will not come, such as those inside other steps."""
+        """Drops the placeholder entries of steps that will not recur, such as nested ones."""
         with self._run.lock:
             while (entry := self._first_missing()) and entry.rank < rank:
                 if entry.key in self.record.entries:
@@ -639,8 +648,10 @@ class Replay:
         is_ready = all(key in self._finished_tasks or key not in self._missing for key in group)
         if entry.rank == rank and is_ready:
             return None
-        left = self._started + entry.patience - since
-        return self._run.time_limit(since, max(left, min(entry.patience, WAIT_LIMIT_SECONDS)))
+        remaining = self._started_at + entry.wait_limit_seconds - since
+        return self._run.time_limit(
+            since, max(remaining, min(entry.wait_limit_seconds, WAIT_LIMIT_SECONDS))
+        )
 
     def is_stalled(self, is_added: bool) -> bool:
         run, record = self._run, self.record
@@ -673,4 +684,4 @@ class Replay:
 
 def _after_record() -> float:
     """The rank of an event that occurs now, and that the recorded runs waited for but never saw."""
-    return UNRECORDED + time.time() * 1000
+    return UNRECORDED_RANK + time.time() * 1000

@@ -20,8 +20,8 @@ MAX_RESETS = 4
 
 class ReportWindow:
     def __init__(self) -> None:
-        #: Reports that wait for room, by task ID and oldest first.
-        self._held: dict[str, TaskReport] = {}
+        #: Reports that wait for capacity, by task ID and oldest first.
+        self._queued: dict[str, TaskReport] = {}
         #: Sizes of the reports that were sent within the window, by task ID.
         self._sent_bytes: dict[str, int] = {}
         #: Limits their sum, except that one report may always be sent.
@@ -29,36 +29,36 @@ class ReportWindow:
         self._resets: Counter[str] = Counter()
 
     def admit(self, reports: Iterable[TaskReport] = ()) -> list[TaskReport]:
-        """Returns the reports to send now, including held ones for which there is room."""
+        """Returns the reports to send now, including queued ones that now fit."""
         admitted = []
-        is_open = self._window_bytes == MAX_UNCONFIRMED_BYTES
+        is_fully_open = self._window_bytes == MAX_UNCONFIRMED_BYTES
         for report in reports:
-            if is_open and report.ByteSize() < LARGE_REPORT_BYTES:
+            if is_fully_open and report.ByteSize() < LARGE_REPORT_BYTES:
                 admitted.append(report)
             elif report.task_id not in self._sent_bytes:
-                self._held[report.task_id] = report
-        while self._held:
-            report = next(iter(self._held.values()))
+                self._queued[report.task_id] = report
+        while self._queued:
+            report = next(iter(self._queued.values()))
             size = report.ByteSize()
             if self._sent_bytes and sum(self._sent_bytes.values()) + size > self._window_bytes:
                 break
             self._sent_bytes[report.task_id] = size
-            admitted.append(self._held.pop(report.task_id))
+            admitted.append(self._queued.pop(report.task_id))
         return admitted
 
     def forget(self, task_id: str) -> None:
         """The task's attempt has ended."""
-        self._held.pop(task_id, None)
+        self._queued.pop(task_id, None)
         self._resets.pop(task_id, None)
         widened = self._window_bytes + self._sent_bytes.pop(task_id, 0)
         self._window_bytes = min(MAX_UNCONFIRMED_BYTES, widened)
 
     def clear(self) -> None:
-        """What was sent may have been lost."""
-        self._held.clear()
+        """Call it on a new stream, because the reports that were sent may have been lost."""
+        self._queued.clear()
         self._sent_bytes.clear()
 
-    def stream_reset(self) -> str | None:
+    def on_stream_reset(self) -> str | None:
         """Makes the next stream start with one report at a time.
 
         :returns: the ID of the task whose report is undeliverable, if there is one

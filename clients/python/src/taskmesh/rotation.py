@@ -1,7 +1,7 @@
 """The order in which a worker tries addresses.
 
-The nodes name their own addresses, which may be firewalled. So each round has every address that
-has worked, and only one that has not.
+The addresses that the nodes advertise may be firewalled. Each round therefore tries every address
+that has worked, and only one that has not.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ class Rotation:
         self._reached: list[str] = []
         #: The rest of this round.
         self._round: list[str] = []
-        #: The other addresses that have had their turn.
+        #: The other addresses that have been tried.
         self._tried: set[str] = set()
 
     def reached(self, address: str) -> None:
@@ -23,7 +23,7 @@ class Rotation:
         self._reached = [*(other for other in self._reached if other != address), address]
         self._round = []
 
-    def is_doubtful(self, address: str) -> bool:
+    def is_unverified(self, address: str) -> bool:
         """Whether the address has never worked, although another one has."""
         return bool(self._reached) and address not in self._reached
 

@@ -40,7 +40,7 @@ def encode_as(
         if text in tried:
             continue
         try:
-            found = changes(value, restore(json.loads(text), annotation, path), path)
+            found = find_changes(value, restore(json.loads(text), annotation, path), path)
             change = max(found, key=lambda one: one.is_loss, default=None)
         except MismatchError as error:
             change = Change(str(error), is_loss=True)
@@ -52,21 +52,27 @@ def encode_as(
     return text, tried[text]
 
 
-def changes(sent: Any, got: Any, path: str, exact: bool = False) -> Iterator[Change]:
+def find_changes(sent: Any, restored: Any, path: str, exact: bool = False) -> Iterator[Change]:
     """:param exact: also report another container class, a lost zone name, and conversions that
     an annotation asks for, such as from a string to a UUID
     """
-    if type(sent) is not type(got) and (exact or not _is_equivalent(sent, got)):
-        if exact or type(sent) not in JSON_TYPES or type(got) in JSON_TYPES:
-            yield _type_change(sent, got, path)
+    if type(sent) is not type(restored) and (exact or not _is_equivalent(sent, restored)):
+        if exact or type(sent) not in JSON_TYPES or type(restored) in JSON_TYPES:
+            yield _type_change(sent, restored, path)
         return
-    ours, theirs = _parts(sent), _parts(got)
-    if ours is not None and theirs is not None and len(ours) == len(theirs):
-        for (key, item), (got_key, got_item) in zip(ours, theirs, strict=True):
-            if type(key) is not type(got_key) or key != got_key:
-                yield from changes(key, got_key, f"a key of {path}", exact)
-            yield from changes(item, got_item, f"{path}.{key}", exact)
-    elif not _is_equal(sent, got, exact):
+    sent_parts, restored_parts = _parts(sent), _parts(restored)
+    if (
+        sent_parts is not None
+        and restored_parts is not None
+        and len(sent_parts) == len(restored_parts)
+    ):
+        for (key, item), (restored_key, restored_item) in zip(
+            sent_parts, restored_parts, strict=True
+        ):
+            if type(key) is not type(restored_key) or key != restored_key:
+                yield from find_changes(key, restored_key, f"a key of {path}", exact)
+            yield from find_changes(item, restored_item, f"{path}.{key}", exact)
+    elif not _is_equal(sent, restored, exact):
         yield _value_change(path)
 
 
@@ -99,32 +105,32 @@ def _sort_key(item: Any) -> str:
         return str(item)
 
 
-def _is_equivalent(sent: Any, got: Any) -> bool:
+def _is_equivalent(sent: Any, restored: Any) -> bool:
     families = (abc.Mapping, abc.Set, list | tuple | deque, bytes | bytearray, int | float, str)
-    if any(isinstance(sent, kind) and isinstance(got, kind) for kind in (*families, datetime)):
+    if any(isinstance(sent, kind) and isinstance(restored, kind) for kind in (*families, datetime)):
         return True
     # Pydantic makes Page[int] a subclass of Page.
-    generic = getattr(got, "__pydantic_generic_metadata__", {})
+    generic = getattr(restored, "__pydantic_generic_metadata__", {})
     return generic.get("origin") is type(sent)
 
 
-def _is_equal(sent: Any, got: Any, exact: bool) -> bool:
+def _is_equal(sent: Any, restored: Any, exact: bool) -> bool:
     if isinstance(sent, datetime | time):
-        has_zone = getattr(sent.tzinfo, "key", None) == getattr(got.tzinfo, "key", None)
-        return sent.isoformat() == got.isoformat() and (has_zone or not exact)
+        has_zone = getattr(sent.tzinfo, "key", None) == getattr(restored.tzinfo, "key", None)
+        return sent.isoformat() == restored.isoformat() and (has_zone or not exact)
     # The text covers values that never compare equal, such as Decimal("NaN").
-    return (sent == got) is True or _sort_key(sent) == _sort_key(got)
+    return (sent == restored) is True or _sort_key(sent) == _sort_key(restored)
 
 
-def _type_change(sent: Any, got: Any, path: str) -> Change:
-    if got is None:
+def _type_change(sent: Any, restored: Any, path: str) -> Change:
+    if restored is None:
         return _value_change(path)
     name = type(sent).__name__
     remedy = f"annotate it as {name}, or convert it first"
-    if fields_of(got) is not None:
+    if fields_of(restored) is not None:
         remedy = f"annotate it as {name}; in a union, give each class a distinct Literal field"
-    message = f"{path} would change from {name} to {type(got).__name__}; {remedy}"
-    return Change(message, is_loss=type(got) not in JSON_TYPES)
+    message = f"{path} would change from {name} to {type(restored).__name__}; {remedy}"
+    return Change(message, is_loss=type(restored) not in JSON_TYPES)
 
 
 def _value_change(path: str) -> Change:

@@ -109,16 +109,16 @@ class Run:
         self.parked: dict[Any, Suspension] = {}
         #: Set once the run is suspended, was aborted or has returned.
         self.ended = threading.Event()
-        #: Whether the suspension is a snooze that the handler has asked for.
+        #: Whether the handler requested the suspension with `snooze`.
         self.is_snoozed = False
         #: Whether a thread made a call after another one had suspended the run.
-        self.has_cut_off_thread = False
+        self.has_interrupted_thread = False
         #: Whether the run must have no effects (see probe.py).
         self.is_probe = False
         self.on_change: Callable[[], object] = bool
         self.on_exit: Callable[[], object] = bool
         self.is_stopped = is_stopped
-        self.began = time.monotonic()
+        self.started_at = time.monotonic()
         self._has_returned = False
         self._in_flight = 0
         self._interrupted: set[threading.Thread] = set()
@@ -153,7 +153,7 @@ class Run:
     def is_working(self) -> bool:
         return self._in_flight > 0
 
-    def own_current_task(self) -> None:
+    def attach_current_task(self) -> None:
         """Call it in the task of an `async def` handler."""
         observe(asyncio.get_running_loop())
         self.owner = self.branches.root.task = asyncio.current_task()
@@ -200,8 +200,8 @@ class Run:
 
     def check(self) -> None:
         """:raises Interrupted: if the handler must not start another step or wait"""
-        is_over = self._has_returned and step_scope.get() is None
-        if is_over or self.is_superseded or self.is_stopped() or is_step_aborted():
+        has_ended = self._has_returned and step_scope.get() is None
+        if has_ended or self.is_superseded or self.is_stopped() or is_step_aborted():
             raise Interrupted("the attempt has ended")
 
     def require_outside_step(self, call: str) -> None:
@@ -216,7 +216,7 @@ class Run:
                 raise Interrupted("the attempt has failed")
             if self.suspension is not None and step_scope.get() is None:
                 thread = threading.current_thread()
-                self.has_cut_off_thread |= thread not in (self.thread, *self._interrupted)
+                self.has_interrupted_thread |= thread not in (self.thread, *self._interrupted)
                 self.interrupt("the task is suspended")
             self._in_flight += 1
         try:
@@ -224,9 +224,9 @@ class Run:
         finally:
             with self.lock:
                 self._in_flight -= 1
-                self.changed()
+                self.notify_changed()
 
-    def changed(self) -> None:
+    def notify_changed(self) -> None:
         """The run may have become idle."""
         self.on_change()
 
@@ -270,12 +270,12 @@ class Run:
     def time_limit(self, since: float, seconds: float) -> float:
         """By the monotonic clock. It leaves time to suspend before the attempt's timeout."""
         timeout = self.assigned.timeout_ms / 1000 or math.inf
-        return min(since + seconds, self.began + timeout * TIMEOUT_SHARE)
+        return min(since + seconds, self.started_at + timeout * TIMEOUT_SHARE)
 
     def suspend(self, wait: Suspension) -> NoReturn:
         with self.lock:
             self.add_waits(wait)
-            self.changed()
+            self.notify_changed()
         self.interrupt("the task is suspended")
 
     def interrupt(self, reason: str) -> NoReturn:

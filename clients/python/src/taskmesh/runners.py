@@ -25,11 +25,11 @@ class LoopRunner:
 
     def start(self, task: Task[..., Any], attempt: Attempt) -> None:
         async def run() -> None:
-            own = asyncio.current_task()
-            assert own is not None
+            own_task = asyncio.current_task()
+            assert own_task is not None
 
             def cancel() -> None:
-                if own.cancel():
+                if own_task.cancel():
                     attempt.current.saw_cancellation = True
 
             def interrupt() -> None:
@@ -42,9 +42,9 @@ class LoopRunner:
             except asyncio.CancelledError:
                 attempt.withdraw()
             if attempt.begin():
-                self._running[own] = attempt
+                self._running[own_task] = attempt
                 attempt.finish(await run_coroutine(task, attempt.current))
-                del self._running[own]
+                del self._running[own_task]
 
         self._mailbox.post(self._loop.create_task, run())
 
@@ -66,14 +66,14 @@ class LoopRunner:
 class ThreadRunner:
     def __init__(self, concurrency: int) -> None:
         # Threads cannot be killed, so spare ones replace those that ignore cancellation.
-        self._spares = concurrency
+        self._spare_threads = concurrency
         self._threads = ThreadPoolExecutor(2 * concurrency, thread_name_prefix="taskmesh-task")
         self.running: set[Attempt] = set()
 
     def resize(self, concurrency: int) -> None:
         """An executor has a fixed size. The previous one's threads exit once they are idle."""
         self._threads.shutdown(wait=False)
-        self._spares = concurrency
+        self._spare_threads = concurrency
         self._threads = ThreadPoolExecutor(2 * concurrency, thread_name_prefix="taskmesh-task")
 
     def start(self, task: Task[..., Any], attempt: Attempt) -> None:
@@ -89,7 +89,7 @@ class ThreadRunner:
     def check(self) -> str:
         """Returns why there is not a thread for every slot, or an empty string."""
         types = [one.assigned.type for one in self.running.copy() if one.is_stopped]
-        if len(types) <= self._spares:
+        if len(types) <= self._spare_threads:
             return ""
         return (
             f"{len(types)} threads still run cancelled or timed-out tasks, such as {min(types)}; "

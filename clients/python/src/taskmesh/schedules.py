@@ -17,9 +17,9 @@ from .option_values import warn_caller
 from .options import Options, child_key, submission_of
 from .task_info import KEY_SCOPES, Backoff, Duration, Retention, backoff_of, milliseconds, time_of
 
-PAGE = 100
+PAGE_SIZE = 100
 #: The mesh version that intervals, bounds, `run`, `sync` and ":" in names require.
-INTERVALS_SINCE = 4
+INTERVALS_VERSION = 4
 
 
 @dataclass(frozen=True)
@@ -203,7 +203,7 @@ class Schedules:
             limit=limit,
             options=options,
         )
-        return _stored(self._connection.run(self._put(_request(name, spec))))
+        return _put_result(self._connection.run(self._put(_request(name, spec))))
 
     async def aput(
         self,
@@ -232,7 +232,7 @@ class Schedules:
             limit=limit,
             options=options,
         )
-        return _stored(await self._connection.arun(self._put(_request(name, spec))))
+        return _put_result(await self._connection.arun(self._put(_request(name, spec))))
 
     def sync(
         self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False
@@ -242,14 +242,14 @@ class Schedules:
         :param take_over: take over listed schedules that have another owner or none, instead of failing
         """
         request = _sync_request(owner, schedules, take_over)
-        return _synced(self._connection.run(self._sync(request)))
+        return _sync_result(self._connection.run(self._sync(request)))
 
     async def async_(
         self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False
     ) -> SyncResult:
         """The asyncio variant of `sync`. `async` is a reserved word."""
         request = _sync_request(owner, schedules, take_over)
-        return _synced(await self._connection.arun(self._sync(request)))
+        return _sync_result(await self._connection.arun(self._sync(request)))
 
     def run(self, name: str) -> Handle[Any]:
         """Submits the task now, even if the schedule is paused or finished. This is not an occurrence.
@@ -289,15 +289,15 @@ class Schedules:
         await self._connection.arun(self._delete(name))
 
     async def _page(self, after: str) -> Page[Schedule]:
-        request = schedule_service_pb2.ListSchedulesRequest(limit=PAGE, after=after)
-        answer = await self._connection.read(lambda node: node.schedules.ListSchedules, request)
-        return [Schedule.of(schedule) for schedule in answer.schedules], answer.next_after
+        request = schedule_service_pb2.ListSchedulesRequest(limit=PAGE_SIZE, after=after)
+        response = await self._connection.read(lambda node: node.schedules.ListSchedules, request)
+        return [Schedule.of(schedule) for schedule in response.schedules], response.next_after
 
     async def _put(
         self, request: schedule_service_pb2.PutScheduleRequest
     ) -> schedule_service_pb2.PutScheduleResponse:
         if newer := _newer_field(request):
-            await self._connection.require_version(newer, INTERVALS_SINCE)
+            await self._connection.require_version(newer, INTERVALS_VERSION)
         if request.task.HasField("concurrency_key"):
             await self._connection.require_version("concurrency_key")
         response: schedule_service_pb2.PutScheduleResponse = await self._connection.change(
@@ -308,7 +308,7 @@ class Schedules:
     async def _sync(
         self, request: schedule_service_pb2.SyncSchedulesRequest
     ) -> schedule_service_pb2.SyncSchedulesResponse:
-        await self._connection.require_version("sync", INTERVALS_SINCE)
+        await self._connection.require_version("sync", INTERVALS_VERSION)
         response: schedule_service_pb2.SyncSchedulesResponse = await self._connection.change(
             lambda node: node.schedules.SyncSchedules, request
         )
@@ -316,7 +316,7 @@ class Schedules:
 
     async def _run(self, name: str) -> Handle[Any]:
         request = schedule_service_pb2.RunScheduleRequest(name=name)
-        await self._connection.require_version("run", INTERVALS_SINCE)
+        await self._connection.require_version("run", INTERVALS_VERSION)
         response = await self._connection.change(lambda node: node.schedules.RunSchedule, request)
         return Handle(
             self._connection, response.task.id, response.created, response.index, self._result_types
@@ -324,8 +324,8 @@ class Schedules:
 
     async def _get(self, name: str) -> Schedule:
         request = schedule_service_pb2.GetScheduleRequest(name=name)
-        answer = await self._connection.read(lambda node: node.schedules.GetSchedule, request)
-        return Schedule.of(answer.schedule)
+        response = await self._connection.read(lambda node: node.schedules.GetSchedule, request)
+        return Schedule.of(response.schedule)
 
     async def _pause(self, name: str) -> Schedule:
         request = schedule_service_pb2.PauseScheduleRequest(name=name)
@@ -390,7 +390,7 @@ def _wire_time(field: str, time: datetime | None) -> int | None:
 
 
 def _newer_field(request: schedule_service_pb2.PutScheduleRequest) -> str | None:
-    """The first field that requires INTERVALS_SINCE. An older node would ignore it."""
+    """The first field that requires INTERVALS_VERSION. An older node would ignore it."""
     is_set = {
         "every": request.HasField("every_ms"),
         "start_at": request.HasField("start_at_ms"),
@@ -423,13 +423,13 @@ def _sync_request(
     return request
 
 
-def _synced(response: schedule_service_pb2.SyncSchedulesResponse) -> SyncResult:
+def _sync_result(response: schedule_service_pb2.SyncSchedulesResponse) -> SyncResult:
     for warning in response.warnings:
         warn_caller(f"schedule {warning}")
     return SyncResult(tuple(response.created), tuple(response.updated), tuple(response.deleted))
 
 
-def _stored(response: schedule_service_pb2.PutScheduleResponse) -> Schedule:
+def _put_result(response: schedule_service_pb2.PutScheduleResponse) -> Schedule:
     if response.warning:
         warn_caller(response.warning)
     return Schedule.of(response.schedule)

@@ -13,10 +13,10 @@ from .gen.task_service_pb2 import ListTasksRequest
 from .handle import Handle
 from .listing import Listing, Page
 from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION
-from .options import KEY, each, wire_after, wire_text
+from .options import KEY, as_sequence, wire_after, wire_text
 from .task_info import Key, Status, TaskInfo
 
-PAGE = 100
+PAGE_SIZE = 100
 MAX_IDS = 1_000
 
 
@@ -43,17 +43,17 @@ def _epoch_ms(time: datetime) -> int:
     return round(time.timestamp() * 1000)
 
 
-NAMES = "a string or a list of strings"
+STRINGS = "a string or a list of strings"
 #: For each filter: its field in the request, its conversion and the values that it accepts.
 FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "status": (
         "statuses",
-        lambda status: [f"TASK_STATUS_{one.upper()}" for one in each(status)],
+        lambda status: [f"TASK_STATUS_{one.upper()}" for one in as_sequence(status)],
         f"one of: {', '.join(get_args(Status))}",
     ),
-    "type": ("types", each, NAMES),
-    "queue": ("queues", each, NAMES),
-    "worker": ("worker_ids", each, NAMES),
+    "type": ("types", as_sequence, STRINGS),
+    "queue": ("queues", as_sequence, STRINGS),
+    "worker": ("worker_ids", as_sequence, STRINGS),
     "text": ("text", lambda text: text, "a string"),
     "error": ("error", lambda text: text, "a string"),
     "concurrency_key": ("concurrency_key", wire_text, KEY),
@@ -66,7 +66,7 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "until": ("to_ms", _epoch_ms, "a datetime"),
 }
 #: Older nodes ignore these filters, and would select more tasks.
-VERSIONS = {
+FILTER_VERSIONS = {
     "concurrency_key": REQUIRED_VERSION,
     "parent": REQUIRED_VERSION,
     "unique_key": TASK_CONTROL_VERSION,
@@ -77,18 +77,18 @@ VERSIONS = {
 
 def filter_of(filters: Mapping[str, Any]) -> TaskFilter:
     """Ignores filters that are None."""
-    wire = TaskFilter()
+    task_filter = TaskFilter()
     for name, value in filters.items():
         if name not in FILTERS:
             raise invalid(name, f"is not a valid filter; use one of: {', '.join(FILTERS)}")
         if value is not None:
             field, convert, expected = FILTERS[name]
             with converting(name, value, expected):
-                wire.MergeFrom(TaskFilter(**{field: convert(value)}))
-    return wire
+                task_filter.MergeFrom(TaskFilter(**{field: convert(value)}))
+    return task_filter
 
 
-def selected(selection: Mapping[str, Any]) -> TaskFilter:
+def strict_filter_of(selection: Mapping[str, Any]) -> TaskFilter:
     """For calls in which an ignored filter would pick the wrong tasks."""
     if not selection:
         raise invalid("filter", "is empty: give at least one, such as queue or status")
@@ -98,24 +98,29 @@ def selected(selection: Mapping[str, Any]) -> TaskFilter:
     return filter_of(selection)
 
 
-async def _require_versions(connection: Connection, wire: TaskFilter) -> None:
-    for name, version in VERSIONS.items():
-        if wire.HasField(name):
+async def _require_versions(connection: Connection, task_filter: TaskFilter) -> None:
+    for name, version in FILTER_VERSIONS.items():
+        if task_filter.HasField(name):
             await connection.require_version(name, version)
 
 
-def tasks_like(
-    connection: Connection, wire: TaskFilter, order: str = "newest", page_size: int = PAGE
+def list_tasks(
+    connection: Connection,
+    task_filter: TaskFilter,
+    order: str = "newest",
+    page_size: int = PAGE_SIZE,
 ) -> Listing[TaskInfo]:
     with converting("order", order, '"newest" or "oldest"'):
-        first = ListTasksRequest(filter=wire, order=f"TASK_ORDER_{order.upper()}", limit=page_size)
+        first = ListTasksRequest(
+            filter=task_filter, order=f"TASK_ORDER_{order.upper()}", limit=page_size
+        )
 
     async def page(cursor: str) -> Page[TaskInfo]:
-        await _require_versions(connection, wire)
+        await _require_versions(connection, task_filter)
         request = ListTasksRequest(cursor=cursor)
         request.MergeFrom(first)
-        answer = await connection.read(lambda node: node.tasks.ListTasks, request)
-        return [TaskInfo.of(task) for task in answer.tasks], answer.next_cursor
+        response = await connection.read(lambda node: node.tasks.ListTasks, request)
+        return [TaskInfo.of(task) for task in response.tasks], response.next_cursor
 
     return Listing(connection, page)
 
@@ -130,31 +135,31 @@ async def change_tasks(
     """Returns the number of tasks that were changed. The time limit applies to each page."""
     if selection.get("ids") in ([], ()):
         return 0
-    wire = selected(selection)
+    task_filter = strict_filter_of(selection)
 
-    async def page(part: TaskFilter, cursor: str) -> tuple[int, str]:
-        await _require_versions(connection, part)
+    async def page(chunk: TaskFilter, cursor: str) -> tuple[int, str]:
+        await _require_versions(connection, chunk)
         if action == "delete" or descendants:
             field = "descendants" if descendants else "delete_many"
             await connection.require_version(field, TASK_CONTROL_VERSION)
         name = f"TASK_ACTION_{action.upper()}"
         if dry_run:
-            count = CountTasksRequest(action=name, filter=part, cursor=cursor)
+            count = CountTasksRequest(action=name, filter=chunk, cursor=cursor)
             counted = await connection.read(lambda node: node.tasks.CountTasks, count)
             return counted.count, counted.next_cursor
         request = ChangeTasksRequest(
-            action=name, filter=part, cursor=cursor, descendants=descendants
+            action=name, filter=chunk, cursor=cursor, descendants=descendants
         )
         changed = await connection.change(lambda node: node.tasks.ChangeTasks, request)
         return len(changed.ids), changed.next_cursor
 
-    ids, total = list(dict.fromkeys(wire.ids)), 0
+    ids, total = list(dict.fromkeys(task_filter.ids)), 0
     for start in range(0, max(1, len(ids)), MAX_IDS):
-        part = TaskFilter()
-        part.CopyFrom(wire)
-        part.ids[:] = ids[start : start + MAX_IDS]
+        chunk = TaskFilter()
+        chunk.CopyFrom(task_filter)
+        chunk.ids[:] = ids[start : start + MAX_IDS]
         cursor = None
         while cursor != "":
-            count, cursor = await connection.timed(page(part, cursor or ""))
+            count, cursor = await connection.timed(page(chunk, cursor or ""))
             total += count
     return total

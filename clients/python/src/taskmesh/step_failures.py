@@ -2,8 +2,8 @@
 the same branch.
 
 An error is stored before the handler's next effect. When the attempt fails, a second marker
-voids the errors that the handler raised again or that none of its calls depended on. The next
-attempt runs those steps again.
+voids (invalidates) the errors that the handler re-raised or that none of its calls depended on. The
+next attempt runs those steps again.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from .call_record import Call
 from .errors import NonRetryableError
 from .run import Run, current_branch
 from .step_log import RESERVED_PREFIX, StepLog
-from .step_values import error_json, may_mislead, stored_error
+from .step_values import error_json, is_distinguishable_copy, stored_error
 from .turns import END_OF_REPLAY
 
 FAILED_PREFIX = f"{RESERVED_PREFIX}failed:"
@@ -38,7 +38,7 @@ class Failure:
     position: float | None = None
     #: Set when the handler receives it.
     call: Call | None = None
-    #: Whether the step has used up attempts of its own.
+    #: Whether the step has exhausted its own `max_attempts`.
     is_final: bool = False
     #: Whether any branch has made a call since, and whether the one that received it has.
     is_followed: bool = False
@@ -55,8 +55,8 @@ class Failure:
     repeats: int = 0
 
     @property
-    def may_mislead(self) -> bool:
-        return self.stored is not None and may_mislead(self.stored, self.error)
+    def is_distinguishable_copy(self) -> bool:
+        return self.stored is not None and is_distinguishable_copy(self.stored, self.error)
 
 
 class StepFailures:
@@ -65,13 +65,13 @@ class StepFailures:
         #: The number of stored failures that this run has passed, by step.
         self._counts: Counter[str] = Counter()
         #: The failures that the handler has received and that are not void.
-        self._standing: list[Failure] = []
+        self._active: list[Failure] = []
         #: The failures since the handler's last call.
         self._recent: list[Failure] = []
         #: The latest one of each asyncio task or thread that has not made a call since.
         self._latest: dict[object, Failure] = {}
         #: The failures that no timeout or failed task has followed.
-        self._undisturbed: set[Failure] = set()
+        self._uninterrupted: set[Failure] = set()
         #: The stored error that each step's latest call has replayed.
         self._replayed: dict[str, Failure] = {}
         #: The digests of the handler's calls.
@@ -80,9 +80,9 @@ class StepFailures:
         self.is_final = False
 
     @property
-    def doubtful(self) -> list[Failure]:
+    def ambiguous(self) -> list[Failure]:
         """The failures after which the handler made calls, but only in other branches."""
-        return [one for one in self._standing if one.is_followed and not one.is_handled]
+        return [one for one in self._active if one.is_followed and not one.is_handled]
 
     def find(self, step: str) -> Failure | None:
         """Returns the error of this call of the step, if an earlier run stored one."""
@@ -130,29 +130,29 @@ class StepFailures:
         voided = self._log.with_prefix(RETHROWN_PREFIX)
         return any(self._log.position_of(FAILED_PREFIX + id) < position for id, _ in voided)
 
-    def received(self, failure: Failure, call: Call) -> None:
+    def on_received(self, failure: Failure, call: Call) -> None:
         with self._lock:
             failure.call = call
-            self._standing.append(failure)
+            self._active.append(failure)
             self._recent.append(failure)
             self._latest[current_branch()] = failure
-            self._undisturbed.add(failure)
+            self._uninterrupted.add(failure)
 
-    def interrupted(self) -> None:
+    def on_interruption(self) -> None:
         """A timeout has fired or a task has failed. The next calls may react to that instead."""
         with self._lock:
-            self._undisturbed.clear()
+            self._uninterrupted.clear()
 
-    def continued(self, label: str) -> None:
+    def on_call(self, label: str) -> None:
         """The handler makes a call."""
         with self._lock:
-            if self._standing:
+            if self._active:
                 self._calls.add(digest(label))
-            if own := self._latest.pop(current_branch(), None):
-                own.is_handled = True
-                is_retry = own.call is not None and own.call.label == label
-                if not own.id and (is_retry or own in self._undisturbed):
-                    own.next_call = digest(label)
+            if latest := self._latest.pop(current_branch(), None):
+                latest.is_handled = True
+                is_retry = latest.call is not None and latest.call.label == label
+                if not latest.id and (is_retry or latest in self._uninterrupted):
+                    latest.next_call = digest(label)
             self.store()
             for failure in self._recent:
                 failure.is_followed = True
@@ -178,7 +178,7 @@ class StepFailures:
         """
         with self._lock:
             ids = set(map(id, sources_of(error))) if error else set()
-            sources = {one for one in self._standing if id(one.error) in ids}
+            sources = {one for one in self._active if id(one.error) in ids}
             for failure in self._recent:
                 lacks_attribute = (
                     isinstance(error, AttributeError) and error.__context__ is failure.error
@@ -197,22 +197,22 @@ class StepFailures:
             # Any other error may have led to a fallback, which a successful retry would duplicate.
             return [
                 one
-                for one in self._standing
+                for one in self._active
                 if one in sources or not one.is_followed or one.step in exhausted
             ]
 
     def void(self, failures: list[Failure]) -> None:
         with self._lock:
             voided = set(failures)
-            self._standing = [one for one in self._standing if one not in voided]
+            self._active = [one for one in self._active if one not in voided]
             self._recent = [one for one in self._recent if one not in voided]
             for failure in failures:
                 if failure.id:
                     self._log.append_marker(RETHROWN_PREFIX + failure.id)
 
     def _was_caught(self, failure: Failure) -> bool:
-        is_cut_short = failure.is_inexact and self._log.unreached_after(failure.position or 0)
-        return failure.was_handled or bool(is_cut_short)
+        has_skipped_calls = failure.is_inexact and self._log.unreached_after(failure.position or 0)
+        return failure.was_handled or bool(has_skipped_calls)
 
     def _next_id(self, step: str) -> str:
         is_long = len(step) > MAX_PLAIN_NAME_LENGTH

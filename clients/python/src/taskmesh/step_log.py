@@ -25,7 +25,7 @@ from .turns import END_OF_REPLAY
 #: Starts the name of a marker, which is a step that the SDK records for itself.
 RESERVED_PREFIX = "taskmesh:"
 RECORD_PREFIX = f"{RESERVED_PREFIX}record:"
-#: The sleeps that stand for asyncio timers, and those after which a task is revisited.
+#: The sleeps that represent asyncio timers, and those after which a task is revisited.
 TIMER_PREFIX = f"{RESERVED_PREFIX}timer:"
 REVISIT_PREFIX = f"{RESERVED_PREFIX}revisit:"
 
@@ -49,7 +49,7 @@ class StepLog:
         self._run = run
         self.is_loaded = False
         self._stored: dict[tuple[int, str], Stored] = {}
-        #: The positions of the stored steps and waits that the handler has not asked for.
+        #: The positions of the stored steps and waits that the handler has not reached.
         self._unreached: dict[tuple[int, str], int] = {}
         #: The latest time in the stored steps, by the mesh's clock.
         self.newest_at_ms = 0
@@ -60,9 +60,9 @@ class StepLog:
         self._positions = itertools.count(END_OF_REPLAY + 1)
         self._unsent: list[Write] = []
         self._markers: list[Write] = []
-        #: The stored markers by kind and family, such as `call` for `taskmesh:call:7:1`.
-        self._families: dict[tuple[int, str], list[Stored]] = {}
-        self._calling = asyncio.Lock()
+        #: The stored markers by kind and category, such as `call` for `taskmesh:call:7:1`.
+        self._markers_by_category: dict[tuple[int, str], list[Stored]] = {}
+        self._call_lock = asyncio.Lock()
 
     def find(self, name: str, kind: StepKind = STEP_KIND_RUN) -> Stored | None:
         """Returns what an earlier run stored. Requires `load`."""
@@ -83,10 +83,10 @@ class StepLog:
 
     def with_prefix(self, prefix: str, kind: StepKind = STEP_KIND_RUN) -> list[tuple[str, Stored]]:
         """Returns the stored markers with this prefix, in order, and the rest of each name."""
-        family = self._families.get((kind, prefix.split(":")[1]), ())
+        category = self._markers_by_category.get((kind, prefix.split(":")[1]), ())
         return [
             (one.step.name[len(prefix) :], one)
-            for one in family
+            for one in category
             if one.step.name.startswith(prefix)
         ]
 
@@ -95,23 +95,27 @@ class StepLog:
         return stored.position if stored else -1
 
     def unreached_after(self, position: float) -> list[Stored]:
-        """The later steps and waits that the handler has not asked for, in order."""
+        """The later steps and waits that the handler has not reached, in order."""
         with self._run.lock:
             return [self._stored[key] for key, one in self._unreached.items() if one > position]
 
     @property
     def has_unreached(self) -> bool:
-        """Whether the handler has yet to ask for a stored step or wait."""
+        """Whether the handler has yet to reach a stored step or wait."""
         return bool(self._unreached)
 
     def has_reached(self, name: str, kind: StepKind = STEP_KIND_RUN) -> bool:
-        """Whether the handler has asked for this stored step or wait."""
+        """Whether the handler has reached this stored step or wait."""
         return self.has(name, kind) and (kind, name) not in self._unreached
 
     def has_reached_next(self, position: int) -> bool:
         """Like `has_reached`, for the first step or wait after the position."""
-        for step, at in self._stored.values():
-            if at > position and step.fence and not step.name.startswith(RESERVED_PREFIX):
+        for step, step_position in self._stored.values():
+            if (
+                step_position > position
+                and step.fence
+                and not step.name.startswith(RESERVED_PREFIX)
+            ):
                 return self.has_reached(step.name, step.kind)
         return False
 
@@ -189,7 +193,7 @@ class StepLog:
 
     async def load(self) -> None:
         if not self.is_loaded:
-            async with self._calling:
+            async with self._call_lock:
                 if not self.is_loaded:
                     await self._read()
 
@@ -237,8 +241,8 @@ class StepLog:
             self._stored[step.kind, name] = Stored(step, position)
             self.newest_at_ms = max(self.newest_at_ms, step.started_at_ms, step.finished_at_ms)
             if name.startswith(RESERVED_PREFIX):
-                family = step.kind, name.split(":")[1]
-                self._families.setdefault(family, []).append(Stored(step, position))
+                category = step.kind, name.split(":")[1]
+                self._markers_by_category.setdefault(category, []).append(Stored(step, position))
             # An event can be stored before any run has come this far.
             elif step.fence:
                 self._unreached[step.kind, name] = position
@@ -246,7 +250,7 @@ class StepLog:
 
     async def _send_group(self, write: Write) -> None:
         """Concurrent calls could overtake each other, so only one group is in flight."""
-        async with self._calling:
+        async with self._call_lock:
             if write.is_finished:
                 return
             with self._run.lock:

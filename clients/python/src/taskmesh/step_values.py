@@ -21,7 +21,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from .errors import NonRetryableError, message_of, warn_once
-from .round_trip import FOR_PYTHON, SCALARS, changes, encode_as, fields_of
+from .round_trip import FOR_PYTHON, SCALARS, encode_as, fields_of, find_changes
 from .values import MAX_SAFE_INTEGER, Match, MismatchError, build_dataclass, json_of, restore
 
 MAX_VALUE_BYTES = 1_048_576
@@ -31,34 +31,34 @@ MAX_ERROR_PART_LENGTH = 4_096
 MAX_CAUSES = 3
 MAX_CAUSE_LENGTH = 16_384
 #: Handlers branch on these. Other nested attributes may hold credentials, and are not stored.
-CODES = ("code", "status", "status_code")
+CODE_ATTRIBUTES = ("code", "status", "status_code")
 ENVELOPE = "$python"
 MAPPINGS = (dict, OrderedDict, Counter)
 SEQUENCES = (tuple, set, frozenset, deque)
-LEAVES = (int, bytes, bytearray, UUID, Decimal, datetime, date, time, timedelta, PurePosixPath)
+LEAF_TYPES = (int, bytes, bytearray, UUID, Decimal, datetime, date, time, timedelta, PurePosixPath)
 #: Tagged without their modules, some of which differ between Python versions.
-STANDARD: dict[str, type] = {
-    kind.__name__: kind for kind in (*MAPPINGS, *SEQUENCES, *LEAVES, type(Path()))
+STANDARD_TYPES: dict[str, type] = {
+    kind.__name__: kind for kind in (*MAPPINGS, *SEQUENCES, *LEAF_TYPES, type(Path()))
 }
 
 
-class Codes:
+class StatusCodes:
     """Replaces an attribute of a replayed error that could not be stored, such as a response."""
 
-    def __init__(self, codes: dict[str, Any], is_true: bool) -> None:
+    def __init__(self, codes: dict[str, Any], is_truthy: bool) -> None:
         vars(self).update(codes)
-        self._is_true = is_true
-        #: Whether the handler has asked for an attribute that was not stored.
-        self._was_missed = False
+        self._is_truthy = is_truthy
+        #: Whether the handler has read an attribute that was not stored.
+        self._has_missed_attribute = False
 
     def __getattr__(self, name: str) -> Any:
         if not name.startswith("_"):
-            self._was_missed = True
+            self._has_missed_attribute = True
         raise AttributeError(f"a replayed error does not have {name!r}; read it inside the step")
 
     def __bool__(self) -> bool:
         # A response of `requests` is false if its status is an error.
-        return self._is_true
+        return self._is_truthy
 
 
 def step_json(name: str, value: Any, annotation: Any) -> str:
@@ -83,8 +83,8 @@ def step_result(name: str, text: str, annotation: Any) -> Any:
         raise NonRetryableError(f"step {name!r} cannot be restored: {error}") from None
 
 
-def error_json(error: Exception, **more: str) -> str:
-    stored = _describe(error, MAX_CAUSES) | more
+def error_json(error: Exception, **extra: str) -> str:
+    stored = _describe(error, MAX_CAUSES) | extra
     copy = stored_error(json.dumps(stored))
     if not _is_exact(copy, error):
         stored["inexact"] = True
@@ -100,10 +100,10 @@ def stored_error(text: str) -> Exception:
     return _rebuild(json.loads(text))
 
 
-def may_mislead(stored: dict[str, Any], copy: BaseException) -> bool:
+def is_distinguishable_copy(stored: dict[str, Any], copy: BaseException) -> bool:
     """Whether the handler may have distinguished the copy of a stored error from the original.
 
-    That includes its causes and members. Only `Codes` can report that a missing attribute was
+    That includes its causes and members. Only `StatusCodes` can report that a missing attribute was
     read.
     """
     parts = list(zip(stored.get("members", ()), getattr(copy, "exceptions", ()), strict=False))
@@ -111,15 +111,18 @@ def may_mislead(stored: dict[str, Any], copy: BaseException) -> bool:
     return (
         stored.get("classes", ())[:1] != [_class_name(type(copy))]
         or "partial" in stored
-        or any(isinstance(one, Codes) and one._was_missed for one in vars(copy).values())
-        or any(may_mislead(*part) for part in parts)
+        or any(
+            isinstance(one, StatusCodes) and one._has_missed_attribute
+            for one in vars(copy).values()
+        )
+        or any(is_distinguishable_copy(*part) for part in parts)
     )
 
 
 def _is_exact(copy: BaseException, error: BaseException) -> bool:
     if type(copy) is not type(error) or vars(copy).keys() != vars(error).keys():
         return False
-    if any(isinstance(one, Codes) for one in vars(copy).values()):
+    if any(isinstance(one, StatusCodes) for one in vars(copy).values()):
         return False
     if copy.__cause__ is None or error.__cause__ is None:
         return True
@@ -165,25 +168,25 @@ def _describe(error: Exception, causes: int) -> dict[str, Any]:
 
 
 def _codes_of(value: Any) -> tuple[dict[str, Any], bool] | None:
-    """Returns the arguments of `Codes`. Reading them calls application code, which may raise."""
-    found, is_true = {}, True
-    for name in CODES:
+    """The arguments of `StatusCodes`. Reading them runs application code that may raise."""
+    found, is_truthy = {}, True
+    for name in CODE_ATTRIBUTES:
         with suppress(Exception):
             found[name] = getattr(value, name)
     if not (codes := _small_values(found)):
         return None
     with suppress(Exception):
-        is_true = bool(value)
-    return codes, is_true
+        is_truthy = bool(value)
+    return codes, is_truthy
 
 
 def _small_values(values: dict[Any, Any]) -> dict[Any, Any]:
-    kept = {}
+    small = {}
     for key, value in list(values.items())[:MAX_ERROR_PARTS]:
         with suppress(Exception):
             if len(text := _encode(value, Any)) <= MAX_ERROR_PART_LENGTH:
-                kept[key] = json.loads(text)
-    return kept
+                small[key] = json.loads(text)
+    return small
 
 
 def _rebuild(stored: dict[str, Any]) -> Exception:
@@ -208,10 +211,10 @@ def _rebuild_without_cause(stored: dict[str, Any]) -> Exception:
             for name, value in stored["attributes"].items():
                 with suppress(AttributeError, ValueError):
                     object.__setattr__(error, name, _decode(json.dumps(value), Any))
-            for name, (codes, is_true) in stored.get("codes", {}).items():
+            for name, (codes, is_truthy) in stored.get("codes", {}).items():
                 with suppress(AttributeError, ValueError):
                     values = {key: _decode(json.dumps(one), Any) for key, one in codes.items()}
-                    object.__setattr__(error, name, Codes(values, is_true))
+                    object.__setattr__(error, name, StatusCodes(values, is_truthy))
             return error
     return Exception(stored["message"])
 
@@ -219,16 +222,16 @@ def _rebuild_without_cause(stored: dict[str, Any]) -> Exception:
 def _encode(value: Any, annotation: Any) -> str:
     text = json_of(value, "result", FOR_PYTHON[0])
     with suppress(ValueError):
-        if not any(changes(value, _decode(text, annotation), "result", exact=True)):
+        if not any(find_changes(value, _decode(text, annotation), "result", exact=True)):
             return text
     try:
         text = json_of({ENVELOPE: _tag(value, "result")})
-        for found in changes(value, _decode(text, Any), "result"):
+        for found in find_changes(value, _decode(text, Any), "result"):
             raise MismatchError(found.message)
     except ValueError:
         # The annotation may ask for a conversion, such as from a defaultdict to a dict.
         text, _ = encode_as(value, annotation, "result", FOR_PYTHON)
-        if annotation is Any or any(changes(value, _decode(text, annotation), "result")):
+        if annotation is Any or any(find_changes(value, _decode(text, annotation), "result")):
             raise
     return text
 
@@ -245,7 +248,7 @@ def _tag(value: Any, path: str) -> Any:
     if kind in SCALARS and (kind is not int or abs(value) <= MAX_SAFE_INTEGER):
         return value
     if kind is list:
-        return [_tag(item, f"{path}.{at}") for at, item in enumerate(value)]
+        return [_tag(item, f"{path}.{index}") for index, item in enumerate(value)]
     if kind is dict and all(type(key) is str for key in value) and not _is_tag(value):
         return {key: _tag(item, f"{path}.{key}") for key, item in value.items()}
     content: Any
@@ -266,7 +269,7 @@ def _tag(value: Any, path: str) -> Any:
 
 def _untag(value: Any, path: str) -> Any:
     if isinstance(value, list):
-        return [_untag(item, f"{path}.{at}") for at, item in enumerate(value)]
+        return [_untag(item, f"{path}.{index}") for index, item in enumerate(value)]
     if not isinstance(value, dict):
         return value
     if not _is_tag(value):
@@ -308,7 +311,7 @@ def _is_sequence(kind: type) -> bool:
 
 
 def _class_name(kind: type) -> str:
-    if STANDARD.get(kind.__name__) is kind:
+    if STANDARD_TYPES.get(kind.__name__) is kind:
         return kind.__name__
     # A pool process imports the main module under another name.
     return f"{kind.__module__.replace('__mp_main__', '__main__')}:{kind.__qualname__}"
@@ -319,4 +322,4 @@ def _find_class(name: str) -> type | None:
     found: Any = sys.modules.get(module)
     for part in qualified.split("."):
         found = getattr(found, "__dict__", {}).get(part)
-    return found if isinstance(found, type) else STANDARD.get(name)
+    return found if isinstance(found, type) else STANDARD_TYPES.get(name)

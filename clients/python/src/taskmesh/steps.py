@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from typing import Any
 
-from .branches import digest, inside
+from .branches import branch_scope, digest
 from .call_record import Call
 from .errors import NonRetryableError, warn_once
 from .gen.steps_pb2 import (
@@ -35,7 +35,7 @@ from .step_log import RESERVED_PREFIX, StepLog, Stored, Write
 from .step_options import Step, retry_delay_ms
 from .step_values import step_json, step_result
 from .suspender import OpenWait, ReadSteps, Suspender
-from .turns import UNRECORDED
+from .turns import UNRECORDED_RANK
 from .values import MismatchError, annotation_of, restore
 
 NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]{1,256}")
@@ -48,8 +48,8 @@ SHORT_BACKOFF_MS = 1_000
 #: How often a replay raises a step's last error again for a handler that keeps retrying.
 MAX_REPEATS = 1_000
 #: Each repetition takes this much longer, so that a retry loop with a time limit reaches it.
-REPEAT_PAUSE_SECONDS = 0.001
-WAIT_AGAIN = (
+REPEAT_DELAY_SECONDS = 0.001
+REPEATED_WAIT_REMEDY = (
     "to wait repeatedly, start await_for_event once, without a timeout, with asyncio.create_task, "
     "and race that task against asleep with asyncio.wait"
 )
@@ -58,11 +58,11 @@ Outcome = Failure | Stored | Write
 
 
 class Draining(Exception):
-    """Leaves a step that has not started, so that its branch can suspend outside of it."""
+    """Exits a step before it starts, so that its branch can suspend outside the step."""
 
 
 class Steps:
-    """A step inside another step takes no turn and stores no error, as a replay skips it."""
+    """A nested step is not ordered and stores no error, because a replay skips it."""
 
     def __init__(self, run: Run) -> None:
         self._run = run
@@ -84,27 +84,25 @@ class Steps:
 
     def step(self, step: Step, call: Callable[[], Any]) -> Any:
         try:
-            return self._retrying(step, call)
+            return self._run_with_retries(step, call)
         except Draining:
             self._run.suspend(Suspension(snooze_ms=0))
 
     async def astep(self, step: Step, call: Callable[[], Any]) -> Any:
         with suppress(Draining):
-            return await self._aretrying(step, call)
+            return await self._arun_with_retries(step, call)
         await self.suspender.park(OpenWait(Suspension(snooze_ms=0)))
 
-    def _retrying(self, step: Step, call: Callable[[], Any]) -> Any:
+    def _run_with_retries(self, step: Step, call: Callable[[], Any]) -> Any:
         annotation, attempt = annotation_of(call, "return"), 1
         is_nested = step_scope.get() is not None
-        if not is_nested and (standing := self.replay.standing_error_blocking(step.name)):
+        if not is_nested and (sticky := self.replay.sticky_error_blocking(step.name)):
             with self._run.working():
-                time.sleep(self._repeat(standing))
-            raise self._last_error(step, standing)
+                time.sleep(self._count_repeat(sticky))
+            raise self._last_error(step, sticky)
         while isinstance(outcome := self._attempt(step, call, annotation), Failure):
             delay_ms = retry_delay_ms(step, attempt, outcome.error, random.random())
-            if delay_ms is None or (
-                not is_nested and self.replay.standing_error_blocking(step.name)
-            ):
+            if delay_ms is None or (not is_nested and self.replay.sticky_error_blocking(step.name)):
                 raise self._last_error(step, outcome)
             name, delay_ms = self._backoff(step, outcome, delay_ms)
             if name:
@@ -116,22 +114,22 @@ class Steps:
             attempt += 1
         return step_result(step.name, outcome.step.value, annotation)
 
-    async def _aretrying(self, step: Step, call: Callable[[], Any]) -> Any:
+    async def _arun_with_retries(self, step: Step, call: Callable[[], Any]) -> Any:
         annotation, attempt = annotation_of(call, "return"), 1
         is_nested = step_scope.get() is not None
-        if not is_nested and (standing := await self.replay.standing_error(step.name)):
-            with self._run.working(), inside(None):
-                await asyncio.sleep(self._repeat(standing))
-            raise self._last_error(step, standing)
+        if not is_nested and (sticky := await self.replay.sticky_error(step.name)):
+            with self._run.working(), branch_scope(None):
+                await asyncio.sleep(self._count_repeat(sticky))
+            raise self._last_error(step, sticky)
         while isinstance(outcome := await self._aattempt(step, call, annotation), Failure):
             delay_ms = retry_delay_ms(step, attempt, outcome.error, random.random())
-            if delay_ms is None or (not is_nested and await self.replay.standing_error(step.name)):
+            if delay_ms is None or (not is_nested and await self.replay.sticky_error(step.name)):
                 raise self._last_error(step, outcome)
             name, delay_ms = self._backoff(step, outcome, delay_ms)
             if name:
                 await self.await_(STEP_KIND_SLEEP, name, delay_ms, is_internal=True)
             else:
-                with self._run.working(), inside(None):
+                with self._run.working(), branch_scope(None):
                     await self.aprepare()
                     await asyncio.sleep(delay_ms / 1000)
             attempt += 1
@@ -156,7 +154,7 @@ class Steps:
                 if call:
                     stored = outcome if isinstance(outcome, Stored) else None
                     self.replay.deliver_blocking(call, _rank_of(outcome), stored)
-                return self._received(outcome, call)
+                return self._notify_received(outcome, call)
         return self.suspender.park_blocking(OpenWait(Suspension()))  # type: ignore[no-any-return]
 
     async def _aattempt(self, step: Step, function: Callable[[], Any], annotation: Any) -> Outcome:
@@ -179,20 +177,20 @@ class Steps:
                     has_options = step.timeout is not None or step.max_attempts is not None
                     has_siblings = call is not None and not call.is_alone
                     outcome = await (
-                        self._outlasting_siblings(execution, scope)
+                        self._shield_from_sibling_errors(execution, scope)
                         if has_options and has_siblings
                         else execution
                     )
             if call:
                 await self.replay.deliver(call, _rank_of(outcome))
-            return self._received(outcome, call)
+            return self._notify_received(outcome, call)
 
     def _stop_if_draining(self, call: Call | None) -> None:
-        """Hands the task back before a step that the shutdown might cut off."""
+        """Hands the task back before a step that the shutdown might interrupt."""
         if call and self._run.is_draining():
             raise Draining
 
-    def _repeat(self, failure: Failure) -> float:
+    def _count_repeat(self, failure: Failure) -> float:
         """Returns the seconds to wait before the handler receives the error again."""
         self._run.check()
         failure.repeats += 1
@@ -203,7 +201,7 @@ class Steps:
                 "rename the step to run it again"
             )
         failure.error.__traceback__ = None
-        return failure.repeats * REPEAT_PAUSE_SECONDS
+        return failure.repeats * REPEAT_DELAY_SECONDS
 
     def _last_error(self, step: Step, failure: Failure) -> Exception:
         failure.is_final = step.max_attempts is not None
@@ -214,7 +212,7 @@ class Steps:
         if failure.call is None:  # The step is nested.
             return "", delay_ms
         is_replayed = bool(failure.id)
-        self.failures.continued(failure.call.label)
+        self.failures.on_call(failure.call.label)
         name = f"{RESERVED_PREFIX}backoff:{failure.id}"
         if self.log.find(name, STEP_KIND_SLEEP):
             return name, delay_ms
@@ -230,7 +228,7 @@ class Steps:
         self.load()
         with self._waiting(kind, name, is_internal) as call:
             stored = self._find(name, kind)
-            if stored and (step := self._finished(stored)):
+            if stored and (step := self._finished_wait(stored)):
                 self.replay.deliver_blocking(call, self._rank_of_end(stored), None)
                 return step
             if not self._run.is_probe:
@@ -240,7 +238,7 @@ class Steps:
                 self._run.run(self.log.flush(self.log.append(name, "", duration_ms, kind)))
             step = self.suspender.park_blocking(self._open_wait(kind, name, duration_ms, stored))
             self.replay.deliver_blocking(call, None, None)
-            return self._ended_in_place(step)
+            return self._record_local_expiry(step)
 
     async def await_(
         self, kind: StepKind, name: str, duration_ms: int | None, is_internal: bool = False
@@ -248,7 +246,7 @@ class Steps:
         await self.aload()
         with self._waiting(kind, name, is_internal) as call:
             stored = self._find(name, kind)
-            if stored and (step := self._finished(stored)):
+            if stored and (step := self._finished_wait(stored)):
                 await self.replay.deliver(call, self._rank_of_end(stored))
                 return step
             if not self._run.is_probe:
@@ -257,16 +255,16 @@ class Steps:
             if stored is None:
                 await self._flush(self.log.append(name, "", duration_ms, kind))
             step = await self.suspender.park(self._open_wait(kind, name, duration_ms, stored))
-            step = self._ended_in_place(step)
+            step = self._record_local_expiry(step)
             await self.replay.deliver(call, None)
             return step
 
-    def _finished(self, stored: Stored) -> StoredStep | None:
+    def _finished_wait(self, stored: Stored) -> StoredStep | None:
         if self.log.has(_expiry_marker(stored.step)):
             return _expired(stored.step)
         return None if stored.step.status == STEP_STATUS_WAITING else stored.step
 
-    def _ended_in_place(self, step: StoredStep) -> StoredStep:
+    def _record_local_expiry(self, step: StoredStep) -> StoredStep:
         if step.status != STEP_STATUS_WAITING:
             return step
         self.log.append_marker(_expiry_marker(step))
@@ -296,16 +294,18 @@ class Steps:
         if position >= 0:
             return position
         step = wait.step
-        return UNRECORDED + min(step.finished_at_ms or step.wake_at_ms, step.wake_at_ms or 2**62)
+        return UNRECORDED_RANK + min(
+            step.finished_at_ms or step.wake_at_ms, step.wake_at_ms or 2**62
+        )
 
     @contextmanager
     def call(self, label: str) -> Iterator[Call]:
         """Encloses a step or wait outside any step."""
         with self._run.working():
             self._run.check()
-            self.failures.continued(label)
+            self.failures.on_call(label)
         with self.replay.call(label) as call:
-            self._count(label)
+            self._count_call(label)
             try:
                 yield call
             finally:
@@ -317,9 +317,9 @@ class Steps:
             # The record has ended, so the retry might not take this branch.
             raise Interrupted("the attempt has ended")
         # The ID depends on the arguments, which may differ between runs.
-        self.failures.continued(f"submit {type!r}")
+        self.failures.on_call(f"submit {type!r}")
         divergence = self.replay.submission(label := f"submit {type!r} {id}")
-        self._count(label)
+        self._count_call(label)
         return divergence
 
     def load(self) -> None:
@@ -360,10 +360,10 @@ class Steps:
                 self._writes_at_end = len(self.log.writes)
                 cause = error if run.suspension is None and isinstance(error, Exception) else None
                 self.void(self.failures.unhandled(cause), error)
-                self.needs_probe = bool(self.failures.doubtful)
+                self.needs_probe = bool(self.failures.ambiguous)
 
     def void(self, failures: list[Failure], error: BaseException | None = None) -> None:
-        # The record goes first: a void error must never keep its place in it.
+        # Update the record first: it must never retain an error that has been voided.
         self.replay.void([one.call for one in failures if one.call], error)
         self.failures.void(failures)
 
@@ -377,7 +377,7 @@ class Steps:
     def has_repeated_all_calls(self) -> bool:
         return not self._unrepeated
 
-    def _count(self, label: str) -> None:
+    def _count_call(self, label: str) -> None:
         self.suspender.touch()
         if self._run.is_probe:
             with self._run.lock:
@@ -396,10 +396,12 @@ class Steps:
         await self.log.require_markers()
 
     def _execute(self, step: Step, call: Callable[[], Any], annotation: Any) -> Write | Failure:
-        name, began = step.name, time.monotonic()
+        name, started_at = step.name, time.monotonic()
         try:
             text = step_json(name, call_blocking(self._run, step, call), annotation)
-            self._run.run(self.log.flush(write := self.log.append(name, text, elapsed_ms(began))))
+            self._run.run(
+                self.log.flush(write := self.log.append(name, text, elapsed_ms(started_at)))
+            )
         except Exception as error:
             return Failure(name, error)
         return write
@@ -407,15 +409,15 @@ class Steps:
     async def _aexecute(
         self, step: Step, call: Callable[[], Any], annotation: Any
     ) -> Write | Failure:
-        name, began = step.name, time.monotonic()
+        name, started_at = step.name, time.monotonic()
         try:
             text = step_json(name, await call_async(self._run, step, call), annotation)
-            await self._flush(write := self.log.append(name, text, elapsed_ms(began)))
+            await self._flush(write := self.log.append(name, text, elapsed_ms(started_at)))
         except Exception as error:
             return Failure(name, error)
         return write
 
-    async def _outlasting_siblings(
+    async def _shield_from_sibling_errors(
         self, execution: Coroutine[Any, Any, Outcome], scope: Scope
     ) -> Outcome:
         """Postpones a cancellation that follows an error, such as that of a failing TaskGroup.
@@ -452,12 +454,12 @@ class Steps:
             )
         return stored
 
-    def _received(self, outcome: Outcome, call: Call | None) -> Outcome:
+    def _notify_received(self, outcome: Outcome, call: Call | None) -> Outcome:
         if call:
-            self.replay.received(outcome)
+            self.replay.on_received(outcome)
         if isinstance(outcome, Failure):
             if call:
-                self.failures.received(outcome, call)
+                self.failures.on_received(outcome, call)
             # The step may be tried again.
             del self._used[STEP_KIND_RUN, outcome.step]
         return outcome
@@ -472,7 +474,7 @@ class Steps:
     @contextmanager
     def _scope(self, name: str, call: Call | None) -> Iterator[Scope]:
         """Encloses the function of a step. Its tasks and timers are not the handler's."""
-        with self._run.working(), inside(None):
+        with self._run.working(), branch_scope(None):
             scope = Scope(name, parent=step_scope.get(), branch=current_branch())
             with self._run.lock:
                 if call:
@@ -509,11 +511,15 @@ class Steps:
         if name.startswith(RESERVED_PREFIX):
             raise NonRetryableError(f"name must not start with {RESERVED_PREFIX!r}")
         with self._run.lock:
-            user = self._used.get((kind, name))
+            owner = self._used.get((kind, name))
             # A wait that was cancelled after losing a race can be started again.
-            is_free = kind != STEP_KIND_RUN and isinstance(user, asyncio.Task) and user.cancelling()
-            if user is not None and not is_free:
-                remedy = WAIT_AGAIN if kind == STEP_KIND_EVENT else "in a loop, add the index"
+            is_free = (
+                kind != STEP_KIND_RUN and isinstance(owner, asyncio.Task) and owner.cancelling()
+            )
+            if owner is not None and not is_free:
+                remedy = (
+                    REPEATED_WAIT_REMEDY if kind == STEP_KIND_EVENT else "in a loop, add the index"
+                )
                 raise NonRetryableError(f'the name "{name}" is used twice in one run; {remedy}')
             self._used[kind, name] = current_branch()
 
@@ -539,5 +545,5 @@ def stored_value(subject: str, text: str, annotation: Any) -> Any:
         raise NonRetryableError(f"{subject} does not match its type: {error}") from None
 
 
-def elapsed_ms(began: float) -> int:
-    return round((time.monotonic() - began) * 1000)
+def elapsed_ms(started_at: float) -> int:
+    return round((time.monotonic() - started_at) * 1000)

@@ -38,15 +38,15 @@ class Outgoing:
         chain: Chain[Submission],
         result_types: ResultTypes,
         encode: Callable[[str, Any], str],
-        given: Submission,
+        original: Submission,
     ) -> None:
         self._connection, self._chain, self._result_types = connection, chain, result_types
         self._encode = encode
         # Middleware may edit the options, which the task's declaration shares.
-        options = given.options.copy()
+        options = original.options.copy()
         if isinstance(metadata := options.get("metadata"), dict):
             options["metadata"] = metadata.copy()
-        self._submission = Submission(given.type, given.data, options)
+        self._submission = Submission(original.type, original.data, options)
         self._warning: str | None = None
 
     def __enter__(self) -> Self:
@@ -64,7 +64,7 @@ class Outgoing:
             self._parent = None if task.options.get("child") is False else link
             key = child_key(task.options, self._parent is not None)
             if self._parent is not None:
-                self._place = self._parent.family.adopt(self._request, key)
+                self._site = self._parent.family.adopt(self._request, key)
             self._stack = stack.pop_all()
         return self
 
@@ -90,7 +90,7 @@ class Outgoing:
             # A resent submission finds the task that its first try created.
             created = response.created or response.task.id == request.id
         else:
-            response = await self._parent.family.submit(self._connection, request, self._place)
+            response = await self._parent.family.submit(self._connection, request, self._site)
             created = response.created
         id = self._submission.id = response.task.id or request.id
         is_existing = not created and response.task.type != ""
@@ -128,15 +128,15 @@ class Group:
 
     def __enter__(self) -> Self:
         with ExitStack() as stack:
-            for at, task in enumerate(self._tasks):
+            for index, task in enumerate(self._tasks):
                 context = copy_context()
                 try:
                     context.run(task.__enter__)
                 except TaskmeshError as error:
-                    self._outcomes[at] = error
+                    self._outcomes[index] = error
                 else:
-                    self._entered[at] = context
-                    stack.push(partial(self._exit_one, at))
+                    self._entered[index] = context
+                    stack.push(partial(self._exit_one, index))
             self._stack = stack.pop_all()
         return self
 
@@ -150,18 +150,18 @@ class Group:
 
     async def send(self) -> list[SubmissionOutcome]:
         await asyncio.gather(*map(self._send_one, self._entered))
-        return [self._outcomes[at] for at in range(len(self._tasks))]
+        return [self._outcomes[index] for index in range(len(self._tasks))]
 
-    async def _send_one(self, at: int) -> None:
+    async def _send_one(self, index: int) -> None:
         try:
-            self._outcomes[at] = await self._connection.timed(self._tasks[at].send())
+            self._outcomes[index] = await self._connection.timed(self._tasks[index].send())
         except TaskmeshError as error:
-            self._outcomes[at] = error
+            self._outcomes[index] = error
 
-    def _exit_one(self, at: int, *error: Any) -> None:
-        outcome = self._outcomes.get(at)
+    def _exit_one(self, index: int, *error: Any) -> None:
+        outcome = self._outcomes.get(index)
         if isinstance(outcome, TaskmeshError):
             error = (type(outcome), outcome, outcome.__traceback__)
         elif outcome is not None:
             error = (None, None, None)
-        self._entered[at].run(self._tasks[at].__exit__, *error)
+        self._entered[index].run(self._tasks[index].__exit__, *error)

@@ -1,8 +1,8 @@
 """Suspends a run that has an open wait and nothing else to do.
 
-A suspension unwinds the handler, so a misjudgment must cost only time:
+A suspension unwinds the handler, so suspending too early must cost only time:
 
-- While the run keeps its slot, its waits are polled and can end in place.
+- While the run keeps its slot, its waits are polled and can finish without a replay.
 - Each asyncio timer becomes a durable sleep. A replay fires the timer when that sleep is over.
 - A handler that is not provably idle gets a grace period. If it is suspended anyway, the task is
   revisited later and gets twice as long, so any I/O finishes eventually.
@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from .branches import Timer
-from .call_record import SLOWDOWN
+from .call_record import SLOWDOWN_FACTOR
 from .gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
 from .gen.steps_pb2 import Step as StoredStep
 from .idleness import Idleness
@@ -30,16 +30,16 @@ from .replay import Replay
 from .run import Run, step_scope
 from .step_log import REVISIT_PREFIX, StepLog
 from .step_options import MAX_WAIT_MS
-from .turns import POLL_SECONDS, when_quiet
+from .turns import POLL_SECONDS, call_when_idle
 
 #: How long a suspension is postponed for a branch that might never finish.
 GRACE_SECONDS = 5.0
 #: The grace period for I/O that the handler appears to need.
 IO_GRACE_SECONDS = 600.0
-#: The first revisit is immediate. The pauses then grow faster than the grace period.
+#: The first revisit is immediate. The delays then grow faster than the grace period.
 REVISIT_SECONDS = 5.0
 #: A timer that is due within this time keeps the slot during the grace period.
-SHORT_SECONDS = 1.0
+SHORT_TIMER_SECONDS = 1.0
 #: How often open waits are checked, unless reading the log is slow.
 WATCH_SECONDS = 1.0
 WATCH_SHARE = 0.05
@@ -64,16 +64,16 @@ class Suspender:
         self._waits: dict[asyncio.Future[Any], OpenWait] = {}
         self._version = 0
         #: By the monotonic clock: since when the handler has not started or finished a call.
-        self._quiet_since = self._created = time.monotonic()
+        self._idle_since = self._created_at = time.monotonic()
         self._watcher: asyncio.Task[None] | None = None
         self._watch_seconds = WATCH_SECONDS
         self._watch_at = math.inf
         self._is_revisit_planned = False
-        run.on_change, run.on_exit = self._changed, self._cancel_parked
+        run.on_change, run.on_exit = self._on_change, self._cancel_parked
 
     def touch(self) -> None:
         """The handler has made a call or received an outcome."""
-        self._quiet_since = time.monotonic()
+        self._idle_since = time.monotonic()
 
     async def park(self, wait: OpenWait) -> Any:
         """Returns the wait's outcome if it ends during this run."""
@@ -90,13 +90,13 @@ class Suspender:
         finally:
             with run.lock:
                 del self._waits[parked], run.parked[parked]
-                run.changed()
+                run.notify_changed()
 
     def park_blocking(self, wait: OpenWait) -> Any:
         """Other threads cannot be inspected, so only the handler's own thread suspends immediately."""
         run = self._run
-        is_own = threading.current_thread() is run.thread
-        if is_own and not run.is_probe and self._revisits() == 0:
+        is_handler_thread = threading.current_thread() is run.thread
+        if is_handler_thread and not run.is_probe and self._revisit_count() == 0:
             run.suspend(wait.suspension)
         with run.working(), run.lock:
             run.parked[wait] = wait.suspension
@@ -104,12 +104,12 @@ class Suspender:
             while not run.ended.is_set():
                 run.check()
                 with run.lock:
-                    left = self._end_of_grace(GRACE_SECONDS) - time.monotonic()
-                    if left <= 0 and not run.is_working:
+                    remaining = self._grace_deadline(GRACE_SECONDS) - time.monotonic()
+                    if remaining <= 0 and not run.is_working:
                         self.plan_revisit()
                         run.suspend(wait.suspension)
                 due = wait.due - time.monotonic()
-                if not run.ended.wait(max(POLL_SECONDS, min(left, due, self._watch_seconds))):
+                if not run.ended.wait(max(POLL_SECONDS, min(remaining, due, self._watch_seconds))):
                     for _, outcome in run.connection.background.run(self._poll([wait])):
                         with run.working():
                             return outcome
@@ -119,28 +119,28 @@ class Suspender:
         run.interrupt("the run is over")
 
     def plan_revisit(self) -> None:
-        """The suspension has cut off a branch that may have had more to do."""
+        """Schedules a wake, because the suspension interrupted a branch that may have more work."""
         with self._run.lock:
             if not self._is_revisit_planned:
                 self._is_revisit_planned = True
-                count = self._revisits()
-                self._sleep(self._revisit_name(count), REVISIT_SECONDS * (4**count - 1))
+                count = self._revisit_count()
+                self._add_durable_sleep(self._revisit_name(count), REVISIT_SECONDS * (4**count - 1))
 
     def _revisit_name(self, count: int) -> str:
         """The count restarts whenever the handler makes progress."""
         return f"{REVISIT_PREFIX}{self._replay.record.counts.total()}:{count}"
 
-    def _revisits(self) -> int:
-        return next(n for n in itertools.count() if not self._is_over(self._revisit_name(n)))
+    def _revisit_count(self) -> int:
+        return next(n for n in itertools.count() if not self._has_finished(self._revisit_name(n)))
 
-    def _is_over(self, sleep: str) -> bool:
+    def _has_finished(self, sleep: str) -> bool:
         stored = self._log.find(sleep, STEP_KIND_SLEEP)
         return stored is not None and stored.step.status != STEP_STATUS_WAITING
 
-    def _end_of_grace(self, seconds: float) -> float:
-        return self._run.time_limit(self._quiet_since, seconds * 2 ** self._revisits())
+    def _grace_deadline(self, seconds: float) -> float:
+        return self._run.time_limit(self._idle_since, seconds * 2 ** self._revisit_count())
 
-    def _sleep(self, name: str, seconds: float, wakes: bool = True) -> None:
+    def _add_durable_sleep(self, name: str, seconds: float, wakes: bool = True) -> None:
         if not self._log.has(name, STEP_KIND_SLEEP):
             duration_ms = min(MAX_WAIT_MS, max(0, math.ceil(seconds * 1000)))
             self._log.append_marker(name, "", duration_ms, STEP_KIND_SLEEP)
@@ -149,14 +149,14 @@ class Suspender:
             if self._run.suspension is not None:
                 self._run.suspension.sleeps.append(name)
 
-    def _changed(self) -> None:
+    def _on_change(self) -> None:
         with self._run.lock:
             self._version += 1
             if self._waits and not self._run.is_working:
                 self._check_soon(next(iter(self._waits)).get_loop(), self._version)
 
     def _check_soon(self, loop: asyncio.AbstractEventLoop, version: int) -> None:
-        when_quiet(loop, lambda: version == self._version, self._suspend_if_idle)
+        call_when_idle(loop, lambda: version == self._version, self._suspend_if_idle)
 
     def _suspend_if_idle(self) -> None:
         run = self._run
@@ -166,7 +166,7 @@ class Suspender:
                 return
             if run.suspension is None:
                 is_snooze = any(wait.HasField("snooze_ms") for wait in waits)
-                if not self._replay.turns.is_empty or not (is_snooze or self._prepare()):
+                if not self._replay.turns.is_empty or not (is_snooze or self._prepare_suspension()):
                     loop = asyncio.get_running_loop()
                     loop.call_later(POLL_SECONDS, self._check_soon, loop, self._version)
                     return
@@ -174,17 +174,19 @@ class Suspender:
             run.unwind()
             self._cancel_parked()
 
-    def _prepare(self) -> bool:
+    def _prepare_suspension(self) -> bool:
         """Returns False if the run keeps its slot for now."""
         run, now = self._run, time.monotonic()
         idleness = Idleness(run.branches, self._waits)
         timers = [one for one in run.branches.timers.values() if self._replay.may_fire(one)]
-        is_busy = not idleness.is_proven or any(_left(one) <= SHORT_SECONDS for one in timers)
+        is_busy = not idleness.is_proven or any(
+            _seconds_until(one) <= SHORT_TIMER_SECONDS for one in timers
+        )
         grace = IO_GRACE_SECONDS if idleness.needs_io else GRACE_SECONDS
         if run.is_probe and idleness.has_io:
-            # A probe shares `began` with the failed run, and may need as long as that did.
-            grace = GRACE_SECONDS + (self._created - run.began) * SLOWDOWN
-        if is_busy and now < self._end_of_grace(grace):
+            # A probe shares `started_at` with the failed run, and may need as long as that did.
+            grace = GRACE_SECONDS + (self._created_at - run.started_at) * SLOWDOWN_FACTOR
+        if is_busy and now < self._grace_deadline(grace):
             return False
         if not idleness.is_proven:
             self.plan_revisit()
@@ -197,17 +199,17 @@ class Suspender:
         # A polling loop would cost a replay for each round, so its timers back off.
         rounds = self._replay.idle_wakes
         for timer in timers:
-            name = self._replay.record.sleep_of(timer.key)
+            name = self._replay.record.sleep_name_of(timer.key)
             if sleep := self._log.find(name, STEP_KIND_SLEEP):
                 stored.append((float(sleep.step.wake_at_ms), name))
             else:
                 is_awaited = timer.branch.task in idleness.awaited
                 at_least = rounds**2 / 10 if is_awaited else 2 ** min(rounds, 30) - 1
-                new.append((max(_left(timer), at_least), name))
+                new.append((max(_seconds_until(timer), at_least), name))
         for index, (seconds, name) in enumerate(sorted(new)):
-            self._sleep(name, seconds, wakes=index == 0)
+            self._add_durable_sleep(name, seconds, wakes=index == 0)
         if stored:
-            self._sleep(min(stored)[1], 0)
+            self._add_durable_sleep(min(stored)[1], 0)
 
     def _cancel_parked(self) -> None:
         run = self._run
@@ -228,9 +230,9 @@ class Suspender:
             if self._watcher is not None:
                 _cancel(self._watcher)
             self._watch_at = due
-            self._watcher = Context().run(asyncio.create_task, self._keep_watching())
+            self._watcher = Context().run(asyncio.create_task, self._watch_loop())
 
-    async def _keep_watching(self) -> None:
+    async def _watch_loop(self) -> None:
         run = self._run
         while self._waits:
             await asyncio.sleep(max(POLL_SECONDS, self._watch_at - time.monotonic()))
@@ -238,12 +240,12 @@ class Suspender:
             for wait, outcome in await run.connection.background.arun(self._poll(list(parked))):
                 if not run.ended.is_set() and not parked[wait].done():
                     parked[wait].set_result(outcome)
-            dues = [wait.due for future, wait in self._waits.items() if not future.done()]
-            self._watch_at = min([time.monotonic() + self._watch_seconds, *dues])
+            due_times = [wait.due for future, wait in self._waits.items() if not future.done()]
+            self._watch_at = min([time.monotonic() + self._watch_seconds, *due_times])
 
     async def _poll(self, waits: list[OpenWait]) -> list[tuple[OpenWait, Any]]:
         """Runs in the background loop. After an error, the mesh still ends the waits."""
-        began = time.monotonic()
+        started_at = time.monotonic()
         steps: dict[tuple[int, str], StoredStep] = {}
 
         async def read() -> dict[tuple[int, str], StoredStep]:
@@ -255,13 +257,13 @@ class Suspender:
         with suppress(Exception):
             for wait in sorted(waits, key=lambda wait: wait.due):
                 check = None if self._run.is_probe else wait.check
-                if check and (outcome := await check(read, wait.due <= began)) is not None:
+                if check and (outcome := await check(read, wait.due <= started_at)) is not None:
                     ended.append((wait, outcome))
-        self._watch_seconds = max(WATCH_SECONDS, (time.monotonic() - began) / WATCH_SHARE)
+        self._watch_seconds = max(WATCH_SECONDS, (time.monotonic() - started_at) / WATCH_SHARE)
         return ended
 
 
-def _left(timer: Timer) -> float:
+def _seconds_until(timer: Timer) -> float:
     return timer.when() - timer.loop.time()
 
 

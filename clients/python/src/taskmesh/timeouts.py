@@ -33,7 +33,7 @@ class Timeouts:
         #: The one that the handler is reacting to.
         self.current: Timeout | None = None
 
-    def fires(self, timer: Timer) -> None:
+    def on_fire(self, timer: Timer) -> None:
         self.current = None
         if not timer.is_sleep:
             frames = list(frames_of(timer.branch.task)) if timer.branch.task else []

@@ -35,19 +35,19 @@ class TransferClock:
     async def wait_for(self, work: Awaitable[T], seconds: float) -> T:
         """:raises TimeoutError: after `seconds` on this clock"""
         loop, stopped_before = asyncio.get_running_loop(), self.stopped_seconds
-        ends_at = loop.time() + seconds
+        deadline = loop.time() + seconds
         timer: asyncio.TimerHandle
 
         def check() -> None:
             nonlocal timer
             extension = min(self.stopped_seconds - stopped_before, MAX_EXTENSION_SECONDS)
-            if loop.time() < ends_at + extension:
-                timer = loop.call_at(ends_at + extension, check)
+            if loop.time() < deadline + extension:
+                timer = loop.call_at(deadline + extension, check)
             else:
                 timeout.reschedule(loop.time())
 
         async with asyncio.timeout(None) as timeout:
-            timer = loop.call_at(ends_at, check)
+            timer = loop.call_at(deadline, check)
             try:
                 return await work
             finally:

@@ -81,7 +81,7 @@ def is_native(value: Any) -> bool:
         json.loads(_encode(value), parse_int=integers.append)
     except (TypeError, ValueError, RecursionError):
         return False
-    return all(_survives_double(int(digits)) for digits in integers)
+    return all(_is_exact_as_double(int(digits)) for digits in integers)
 
 
 def json_of(value: Any, path: str = "data", style: ModelStyle = COMPLETE) -> str:
@@ -105,7 +105,7 @@ def _plain(value: Any, path: str, style: ModelStyle = COMPLETE) -> Any:
         case None | bool() | str():
             return value
         case int():
-            return value if _survives_double(value) else str(value)
+            return value if _is_exact_as_double(value) else str(value)
         case float():
             if not math.isfinite(value):
                 raise ValueError(f"{path} is {value}, which JSON cannot represent; use None")
@@ -115,7 +115,7 @@ def _plain(value: Any, path: str, style: ModelStyle = COMPLETE) -> Any:
                 _key(key, path): _plain(item, f"{path}.{key}", style) for key, item in value.items()
             }
         case list() | tuple() | deque():
-            return [_plain(item, f"{path}.{at}", style) for at, item in enumerate(value)]
+            return [_plain(item, f"{path}.{index}", style) for index, item in enumerate(value)]
         case abc.Set():
             return sorted(_plain(list(value), path, style), key=_encode)
         case UUID() | Decimal() | PurePath():
@@ -142,7 +142,7 @@ def _key(key: Any, path: str) -> Any:
     return plain
 
 
-def _survives_double(number: int) -> bool:
+def _is_exact_as_double(number: int) -> bool:
     """Whether JavaScript prints the same digits, which is the mesh's rule for integers."""
     size = abs(number)
     return size <= MAX_SAFE_INTEGER or (size < 10**21 and Decimal(repr(float(size))) == size)
@@ -208,8 +208,8 @@ def _reject_masked(value: Any, dumped: Any, path: str) -> None:
         for item, (key, plain) in zip(value.values(), dumped.items(), strict=False):
             _reject_masked(item, plain, f"{path}.{key}")
     elif isinstance(value, abc.Collection) and isinstance(dumped, list):
-        for at, (item, plain) in enumerate(zip(value, dumped, strict=False)):
-            _reject_masked(item, plain, f"{path}.{at}")
+        for index, (item, plain) in enumerate(zip(value, dumped, strict=False)):
+            _reject_masked(item, plain, f"{path}.{index}")
 
 
 def restore(value: Any, annotation: Any, path: str, match: Match = Match.LOOSE) -> Any:
@@ -323,7 +323,9 @@ def _restore_items(
         types = [*args, *[Any] * len(value)]
     else:
         types = [args[0] if args else Any] * len(value)
-    items = [restore(item, types[at], f"{path}.{at}", match) for at, item in enumerate(value)]
+    items = [
+        restore(item, types[index], f"{path}.{index}", match) for index, item in enumerate(value)
+    ]
     return kind(*items) if is_named else COLLECTIONS[kind](items)
 
 
@@ -359,9 +361,9 @@ def _substitute(annotation: Any, variables: dict[Any, Any]) -> Any:
 
 
 def build_dataclass(kind: Any, items: dict[str, Any]) -> Any:
-    given = [field for field in dataclasses.fields(kind) if field.name in items]
-    record = kind(**{field.name: items[field.name] for field in given if field.init})
-    for field in given:
+    present = [field for field in dataclasses.fields(kind) if field.name in items]
+    record = kind(**{field.name: items[field.name] for field in present if field.init})
+    for field in present:
         if not field.init:
             object.__setattr__(record, field.name, items[field.name])
     return record
@@ -397,9 +399,9 @@ def _resolve(annotation: Any, names: dict[str, Any]) -> Any:
     """Resolves one annotation at a time, so that a missing name does not affect the others."""
     if isinstance(annotation, type):
         return annotation
-    holder = SimpleNamespace(__annotations__={"value": annotation})
+    carrier = SimpleNamespace(__annotations__={"value": annotation})
     try:
-        return typing.get_type_hints(holder, dict(COMMON_NAMES), names)["value"]
+        return typing.get_type_hints(carrier, dict(COMMON_NAMES), names)["value"]
     except Exception as error:
         _warn_unresolved(str(annotation), str(error))
         return Any

@@ -13,7 +13,7 @@ from .channel import RpcError
 from .connection import Connection
 from .errors import UnavailableError, invalid
 from .gen.task_service_pb2 import WatchTasksRequest, WatchTasksResponse
-from .outcomes import Fate, judged
+from .outcomes import CallOutcome, classify_failure
 from .task_info import OUTCOMES, Status, status_of, time_of
 
 EVENT_ID = re.compile(r"(\d{1,15})(?:-(\d{1,9}))?")
@@ -141,10 +141,10 @@ class Watch:
                     if node := await self._connection.mesh.reachable_node():
                         await node.channel.follow(node.tasks.WatchTasks, request, forward)
                 except RpcError as failure:
-                    fate, error = judged(failure)
+                    outcome, error = classify_failure(failure)
                     if error.code == "events_gone":
                         raise UnavailableError(error.code, str(error)) from failure
-                    if fate is Fate.REFUSED and not isinstance(error, UnavailableError):
+                    if outcome is CallOutcome.REJECTED and not isinstance(error, UnavailableError):
                         raise error from failure
                 await asyncio.sleep(RETRY_SECONDS)
         except Exception as fatal:

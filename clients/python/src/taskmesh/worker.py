@@ -54,7 +54,7 @@ from .gen.worker_service_pb2 import (
 )
 from .lease import Lease
 from .node_stream import NodeStream
-from .options import each
+from .options import as_sequence
 from .pool import ProcessPool
 from .prefetch import MAX_TASKS, MAX_WAITING_BYTES, Permit
 from .presence import Presence
@@ -68,21 +68,21 @@ T = TypeVar("T", TaskLog, TaskProgress, TaskReport)
 logger = logging.getLogger(__package__)
 
 #: How long the mesh may take to confirm the last reports, in seconds.
-SETTLE = 3.0
-#: Small, so that a stream that a proxy cuts short delivers some. A larger item is sent alone.
-MESSAGE_BYTES = 65_536
-LINES_OF_A_LOG = 100
-#: The GIL switch interval, in seconds. Renewing a lease takes several turns, each behind every
-#: CPU-bound thread. With Python's default of 5 ms, ten such threads make the lease expire.
-TURN = 0.0005
+FINAL_REPORTS_TIMEOUT_SECONDS = 3.0
+#: Small, so that a stream that a proxy resets still delivers some. A larger item is sent alone.
+MAX_MESSAGE_BYTES = 65_536
+MAX_LINES_PER_LOG = 100
+#: The GIL switch interval, in seconds. A lease renewal acquires the GIL several times, each time
+#: behind every CPU-bound thread. With Python's default of 5 ms, ten such threads expire the lease.
+GIL_SWITCH_INTERVAL_SECONDS = 0.0005
 MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
-#: How long the first tasks wait for a witness, without which a crash would go unnoticed.
+#: How long the first tasks wait for a presence stream, without which a crash would go unnoticed.
 FIRST_WITNESS_SECONDS = 1.0
 CHECK_SECONDS = 0.25
 #: How long reports are collected while tasks wait for a slot. Larger batches cost the mesh less.
-REPORT_SECONDS = 0.005
+REPORT_BATCH_SECONDS = 0.005
 #: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
-RETURN_SECONDS = 2.0
+RETURN_INTERVAL_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
 #: An ordered key waits this long at most for a handler that was stopped and has not returned.
 KEY_HOLD_SECONDS = 30.0
@@ -148,14 +148,15 @@ class Worker:
             if limit is not None and pool != "process":
                 raise invalid(field, 'requires pool="process" (--pool process)')
         self._app = app
-        self._grace = seconds_of(stop_grace)
-        self._identity = ExternalWorkerHello(
+        self._stop_grace_seconds = seconds_of(stop_grace)
+        #: The template of every hello message.
+        self._registration = ExternalWorkerHello(
             name=name,
             session=secrets.token_hex(8),
             slots=concurrency,
             types=list(app.tasks),
-            labels=each(labels),
-            queues=each(queues),
+            labels=as_sequence(labels),
+            queues=as_sequence(queues),
             host=socket.gethostname(),
             pid=os.getpid(),
             version=version("taskmesh"),
@@ -165,7 +166,7 @@ class Worker:
             fallback=Fallback() if FALLBACK in app.tasks else None,
         )
         self._is_paused = self._is_stopping = False
-        #: The leader may still count on slots that no longer exist.
+        #: Whether the concurrency was lowered. The leader may still assign to the removed slots.
         self._has_shrunk = False
         self._background = app.connection.background
         self._lease = Lease()
@@ -175,8 +176,8 @@ class Worker:
             self._lease,
             self._hello,
             self._receive,
-            self._beat,
-            self._stream_reset,
+            self._send_keepalive,
+            self._on_stream_reset,
         )
         #: The attempts that the mesh has assigned to this worker and not ended, by task ID.
         self._attempts: dict[str, Attempt] = {}
@@ -186,22 +187,22 @@ class Worker:
         self._mailbox = Mailbox(self._background.loop)
         self._permit = Permit()
         self._start_limit_timer: asyncio.TimerHandle | None = None
-        #: Until the log has ended this attempt, later prefetched tasks would overtake it.
+        #: Prefetched tasks are rejected until the log ends this attempt, as they would overtake it.
         self._last_returned: Attempt | None = None
         self._report_timer: asyncio.TimerHandle | None = None
         self._unsent: list[TaskReport] = []
         self._window = ReportWindow()
         #: Tasks assigned up to this index may have been reassigned while no lease was held.
-        self._doubted_index = 0
+        self._stale_up_to_index = 0
         self._seen_index = 0
         self._mesh_id = ""
         self._welcome: WorkerWelcome | None = None
         #: Resolved once the leader knows the worker and its task types.
         self._registered: Future[None] = Future()
-        self._stop_asked = asyncio.Event()
-        self._changed = asyncio.Event()
+        self._stop_requested = asyncio.Event()
+        self._attempts_changed = asyncio.Event()
         self._expiry: asyncio.TimerHandle | None = None
-        self._watched_at = time.monotonic()
+        self._checked_at = time.monotonic()
         self._fast_takeover = fast_takeover
         self._presence: Presence | None = None
         self._awaits_witness = False
@@ -225,8 +226,8 @@ class Worker:
         self._coroutines = LoopRunner(asyncio.get_running_loop())
         forks.workers.add(self)
         self._app._workers.add(self)
-        usual_turn = sys.getswitchinterval()
-        sys.setswitchinterval(min(TURN, usual_turn))
+        previous_interval = sys.getswitchinterval()
+        sys.setswitchinterval(min(GIL_SWITCH_INTERVAL_SECONDS, previous_interval))
         log_handler = TaskLogHandler()
         logging.getLogger().addHandler(log_handler)
         served = asyncio.wrap_future(self._background.start(self._serve()))
@@ -238,14 +239,14 @@ class Worker:
             raise
         finally:
             logging.getLogger().removeHandler(log_handler)
-            sys.setswitchinterval(usual_turn)
+            sys.setswitchinterval(previous_interval)
             self._threads.close()
             forks.workers.discard(self)
             self._app._workers.discard(self)
 
     def stop(self) -> None:
         """Starts a graceful shutdown. Safe to call from any thread."""
-        self._background.loop.call_soon_threadsafe(self._stop_asked.set)
+        self._background.loop.call_soon_threadsafe(self._stop_requested.set)
 
     @property
     def is_paused(self) -> bool:
@@ -275,34 +276,34 @@ class Worker:
 
     async def _set_paused(self, is_paused: bool) -> None:
         self._is_paused = is_paused
-        self._announce()
+        self._send_status()
         if is_paused:
             self._return_unstarted()
 
     async def _resize(self, count: int) -> None:
         shrinks = count < self._slots.count
         self._has_shrunk |= shrinks
-        self._identity.slots = self._slots.count = count
+        self._registration.slots = self._slots.count = count
         self._threads.resize(count)
-        self._announce()
+        self._send_status()
         if shrinks:
             self._return_unstarted()
         self._start_waiting()
 
-    def _announce(self) -> None:
+    def _send_status(self) -> None:
         # Older nodes do not support pausing, but assign nothing to a draining worker either.
-        self._identity.draining = self._is_stopping or self._is_paused
-        self._identity.paused = self._is_paused and not self._is_stopping
+        self._registration.draining = self._is_stopping or self._is_paused
+        self._registration.paused = self._is_paused and not self._is_stopping
         self._stream.hello_changed()
 
     def _return_unstarted(self) -> None:
         for attempt in self._attempts.values():
             if attempt.report is None and attempt.withdraw():
-                self._return(attempt)
+                self._return_attempt(attempt)
 
     async def _serve(self) -> None:
         serving = asyncio.create_task(self._stream.run())
-        stopping = asyncio.create_task(self._stop_asked.wait())
+        stopping = asyncio.create_task(self._stop_requested.wait())
         watching = asyncio.create_task(self._watch_runners())
         try:
             await asyncio.wait({serving, stopping}, return_when=asyncio.FIRST_COMPLETED)
@@ -327,19 +328,19 @@ class Worker:
             await asyncio.sleep(CHECK_SECONDS)
             now = time.monotonic()
             self._check_lease()
-            self._watched_at = now
+            self._checked_at = now
             reason = (has_coroutines and self._coroutines.check()) or self._threads.check()
             reason = reason[:MAX_STUCK_CHARACTERS]
-            if reason != self._identity.stuck:
+            if reason != self._registration.stuck:
                 if reason:
                     logger.error("the worker is stuck and accepts no tasks: %s", reason)
                 else:
                     logger.info("the worker is no longer stuck")
-                self._identity.stuck = reason
+                self._registration.stuck = reason
                 self._stream.hello_changed()
                 self._start_waiting()
             if reason and time.monotonic() >= return_at:
-                return_at = time.monotonic() + RETURN_SECONDS
+                return_at = time.monotonic() + RETURN_INTERVAL_SECONDS
                 self._return_prefetched()
                 for attempt in self._attempts.values():
                     if attempt.report is None and attempt.withdraw():
@@ -349,27 +350,28 @@ class Worker:
         if self._pool is not None:
             self._pool.drain()
         self._is_stopping = True
-        self._announce()
+        self._send_status()
         self._return_prefetched()
         self._start_waiting()
-        await self._until(
-            lambda: not any(one.is_running for one in self._attempts.values()), self._grace
+        await self._wait_until(
+            lambda: not any(one.is_running for one in self._attempts.values()),
+            self._stop_grace_seconds,
         )
         for attempt in self._attempts.values():
             if attempt.is_running:
                 self._hand_back(attempt, "the worker stopped before the handler finished")
-        await self._until(lambda: len(self._attempts) == 0, SETTLE)
+        await self._wait_until(lambda: len(self._attempts) == 0, FINAL_REPORTS_TIMEOUT_SECONDS)
 
-    async def _until(self, is_so: Callable[[], bool], seconds: float) -> None:
+    async def _wait_until(self, condition: Callable[[], bool], seconds: float) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                while not is_so():
-                    self._changed.clear()
-                    await self._changed.wait()
+                while not condition():
+                    self._attempts_changed.clear()
+                    await self._attempts_changed.wait()
 
     def _hello(self, attachment: int) -> ExternalWorkerHello:
         hello = ExternalWorkerHello()
-        hello.CopyFrom(self._identity)
+        hello.CopyFrom(self._registration)
         hello.attachment = attachment
         hello.seen_index = self._seen_index
         hello.mesh_id = self._mesh_id
@@ -383,69 +385,71 @@ class Worker:
         self._check_lease()
         match message.WhichOneof("kind"):
             case "welcome":
-                self._welcomed(message.welcome)
+                self._on_welcome(message.welcome)
             case "lease":
-                self._granted(message.lease)
+                self._on_lease_grant(message.lease)
             case "assignments":
                 for task in message.assignments.tasks:
-                    self._assigned(task)
+                    self._on_assignment(task)
                 self._start_waiting()
             case "endings":
-                self._ended(message.endings)
+                self._on_endings(message.endings)
 
-    def _welcomed(self, welcome: WorkerWelcome) -> None:
+    def _on_welcome(self, welcome: WorkerWelcome) -> None:
         if welcome.mesh_id != self._mesh_id:
             self._mesh_id, self._seen_index = welcome.mesh_id, 0
             self._permit = Permit()
         self._welcome = welcome
         if welcome.long_lease_ms:
-            self._identity.long_lease_ms = welcome.long_lease_ms
+            self._registration.long_lease_ms = welcome.long_lease_ms
         if welcome.fast_takeover and self._fast_takeover and self._presence is None:
             self._awaits_witness = True
-            self._background.loop.call_later(FIRST_WITNESS_SECONDS, self._witnessed)
+            self._background.loop.call_later(FIRST_WITNESS_SECONDS, self._stop_awaiting_witness)
             self._presence = Presence(
                 welcome.worker_id,
                 self._app.channels,
                 lambda: self._stream.nodes,
-                self._witnessed,
+                self._stop_awaiting_witness,
                 self._check_lease,
             )
-        self._beat()
+        self._send_keepalive()
         self._window.clear()
         self._resend_reports()
 
-    def _stream_reset(self, address: str) -> None:
+    def _on_stream_reset(self, address: str) -> None:
         """Replaces an undeliverable report with a retryable failure, as the proxy's limit may be
         raised.
         """
-        attempt = self._attempts.get(self._window.stream_reset() or "")
+        attempt = self._attempts.get(self._window.on_stream_reset() or "")
         if attempt is None or (report := attempt.report) is None:
             return
         message = (
             f"the result ({len(report.result.encode()) or report.ByteSize()} bytes) cannot be sent: "
             f"the stream to {address} was reset {MAX_RESETS} times; {PROXY_LIMIT_HINT}"
         )
-        attempt.end(**failed_outside_handler(attempt.assigned, "ProxyLimitError", message))
+        attempt.create_report(
+            **failed_outside_handler(attempt.assigned, "ProxyLimitError", message)
+        )
 
-    def _witnessed(self) -> None:
+    def _stop_awaiting_witness(self) -> None:
         self._awaits_witness = False
         self._start_waiting()
 
-    def _granted(self, grant: LeaseGrant) -> None:
+    def _on_lease_grant(self, grant: LeaseGrant) -> None:
         was_held = self._lease.is_held
-        # Before the permit is renewed, and even if the grant is a repeat.
+        # Apply the recall before the permit is renewed, and even if the grant is a duplicate.
         self._recall(grant)
-        asked_at = self._lease.grant(grant.sequence, grant.lease_ms / 1000)
-        if asked_at is None:
+        sent_at = self._lease.grant(grant.sequence, grant.lease_ms / 1000)
+        if sent_at is None:
             return
         if grant.HasField("recall_index"):
-            self._permit.renew(asked_at, time.monotonic(), grant.permit.permit_ms / 1000 or None)
+            self._permit.renew(sent_at, time.monotonic(), grant.permit.permit_ms / 1000 or None)
         else:
             self._permit.starts_until = math.inf
-        left = self._lease.ends_at - time.monotonic()
+        remaining = self._lease.expires_at - time.monotonic()
         if self._expiry is not None:
             self._expiry.cancel()
-        self._expiry = asyncio.get_running_loop().call_later(left, self._check_lease)
+        self._expiry = asyncio.get_running_loop().call_later(remaining, self._check_lease)
         if self._pool is not None:
             self._pool.lease_renewed()
         if self._welcome is not None:
@@ -457,7 +461,7 @@ class Worker:
             if not self._registered.done():
                 self._registered.set_result(None)
         if not was_held:
-            self._doubted_index = max(self._doubted_index, grant.index)
+            self._stale_up_to_index = max(self._stale_up_to_index, grant.index)
             self._resend_reports()
         self._start_waiting()
 
@@ -470,13 +474,15 @@ class Worker:
         for one in self._attempts.values():
             is_waiting = one.report is None and not one.assigned.prefetched
             if is_waiting and self._is_recalled(one) and one.withdraw():
-                self._return(one)
-        self._background.loop.call_later(max(0, confirm_at - time.monotonic()), self._beat)
+                self._return_attempt(one)
+        self._background.loop.call_later(
+            max(0, confirm_at - time.monotonic()), self._send_keepalive
+        )
 
     def _is_recalled(self, attempt: Attempt) -> bool:
         return self._permit.is_recalled(attempt.assigned.task_id, attempt.assigned.fence)
 
-    def _assigned(self, task: TaskToRun) -> None:
+    def _on_assignment(self, task: TaskToRun) -> None:
         self._seen_index = max(self._seen_index, task.fence)
         known = self._attempts.get(task.task_id)
         if known is not None:
@@ -488,31 +494,31 @@ class Worker:
             self._send_reports()
         post: Callable[..., None] = self._mailbox.post
         attempt = Attempt(
-            task, self._lease, partial(post, self._began), partial(post, self._finished)
+            task, self._lease, partial(post, self._on_begin), partial(post, self._on_finish)
         )
         self._attempts[task.task_id] = attempt
         if task.prefetched:
             limit = self._permit.admit(task.fence, time.monotonic())
             if limit is None or not self._accepts_prefetched():
-                self._return(attempt)
+                self._return_attempt(attempt)
                 return
             attempt.start_limit = limit
             if self._start_limit_timer is None:
                 self._watch_start_limit(limit)
-        elif self._is_recalled(attempt) or self._has_no_room():
-            self._return(attempt)
+        elif self._is_recalled(attempt) or self._lacks_capacity():
+            self._return_attempt(attempt)
             return
         self._slots.enqueue(attempt)
 
-    def _has_no_room(self) -> bool:
+    def _lacks_capacity(self) -> bool:
         """Only a prefetched task has a start limit. Any other could wait for a slot indefinitely."""
         return self._is_paused or (self._has_shrunk and self._slots.is_full)
 
     def _accepts_prefetched(self) -> bool:
         return (
-            not self._identity.draining
+            not self._registration.draining
             and self._slots.waiting_bytes < MAX_WAITING_BYTES
-            and (self._last_returned is None or not self._is_held(self._last_returned))
+            and (self._last_returned is None or not self._is_current(self._last_returned))
         )
 
     def _watch_start_limit(self, limit: float) -> None:
@@ -532,26 +538,26 @@ class Worker:
     def _return_prefetched(self) -> None:
         for attempt in self._attempts.values():
             if attempt.is_returnable and attempt.withdraw():
-                self._return(attempt)
+                self._return_attempt(attempt)
 
-    def _return(self, attempt: Attempt) -> None:
+    def _return_attempt(self, attempt: Attempt) -> None:
         # A dispatched attempt keeps its slot until its runner drops it. Otherwise each return
         # would add a pool process while the previous one is still starting.
         if not attempt.is_dispatched:
             self._slots.release(attempt)
         self._last_returned = attempt
-        self._report(attempt.end(handed_back=UNSTARTED))
+        self._report(attempt.create_report(handed_back=UNSTARTED))
 
     def _start_waiting(self) -> None:
         if self._is_stopping:
             for waiting in list(self._slots.waiting):
                 self._hand_back(waiting, "the worker is stopping")
-        if not self._lease.is_held or self._identity.stuck or self._awaits_witness:
+        if not self._lease.is_held or self._registration.stuck or self._awaits_witness:
             return
         if time.monotonic() >= self._permit.starts_until:
             return
         while attempt := self._slots.take_next():
-            if attempt.assigned.fence > self._doubted_index:
+            if attempt.assigned.fence > self._stale_up_to_index:
                 self._start(attempt)
             elif attempt.is_returnable:
                 self._return_prefetched()
@@ -561,22 +567,22 @@ class Worker:
     def _start(self, attempt: Attempt) -> None:
         task = self._app._handler(attempt.assigned.type)
         attempt.is_dispatched, attempt.permit = True, self._permit
-        attempt.current.is_draining = self._stop_asked.is_set
+        attempt.current.is_draining = self._stop_requested.is_set
         runner = self._coroutines if task.is_async else self._pool or self._threads
         runner.start(task, attempt)
 
-    def _began(self, attempt: Attempt) -> None:
+    def _on_begin(self, attempt: Attempt) -> None:
         if attempt.assigned.timeout_ms > 0 and attempt.outcome is None:
             seconds = attempt.assigned.timeout_ms / 1000 - attempt.elapsed_seconds
-            attempt.timeout = self._background.loop.call_later(seconds, self._timed_out, attempt)
+            attempt.timeout = self._background.loop.call_later(seconds, self._on_timeout, attempt)
 
-    def _finished(self, attempt: Attempt) -> None:
+    def _on_finish(self, attempt: Attempt) -> None:
         if attempt.timeout is not None:
             attempt.timeout.cancel()
         self._slots.release(attempt)
         self._abandoned.pop(attempt, None)
-        if attempt.held_failure is not None:
-            self._report_held_failure(attempt)
+        if attempt.delayed_failure is not None:
+            self._report_delayed_failure(attempt)
         elif attempt.outcome is not None and self._is_running(attempt):
             self._report_outcome(attempt, attempt.outcome)
         self._start_waiting()
@@ -589,14 +595,14 @@ class Worker:
         if "handed_back" in outcome and attempt.is_returnable:
             self._return_prefetched()
         elif outcome.get("handed_back") != UNSTARTED or attempt.is_stopped:
-            self._report(attempt.end(**outcome))
-        elif self._is_recalled(attempt) or self._has_no_room():
-            self._return(attempt)
+            self._report(attempt.create_report(**outcome))
+        elif self._is_recalled(attempt) or self._lacks_capacity():
+            self._return_attempt(attempt)
         else:
             attempt.defer()
             self._slots.put_back(attempt)
 
-    def _timed_out(self, attempt: Attempt) -> None:
+    def _on_timeout(self, attempt: Attempt) -> None:
         if self._is_running(attempt) and attempt.outcome is None:
             message = f"the handler did not finish within {attempt.assigned.timeout_ms} ms"
             error = attempt.current._timeout = TimeoutError(message)
@@ -609,25 +615,25 @@ class Worker:
             )
             if attempt.assigned.ordered:
                 # The task stays running in the log, which holds its key under any leader.
-                attempt.held_failure = outcome
+                attempt.delayed_failure = outcome
                 attempt.timeout = self._background.loop.call_later(
-                    KEY_HOLD_SECONDS, self._report_held_failure, attempt
+                    KEY_HOLD_SECONDS, self._report_delayed_failure, attempt
                 )
             else:
-                self._report(attempt.end(**outcome))
+                self._report(attempt.create_report(**outcome))
             self._start_waiting()
 
-    def _report_held_failure(self, attempt: Attempt) -> None:
-        if attempt.held_failure is not None and self._is_running(attempt):
-            self._report(attempt.end(**attempt.held_failure))
+    def _report_delayed_failure(self, attempt: Attempt) -> None:
+        if attempt.delayed_failure is not None and self._is_running(attempt):
+            self._report(attempt.create_report(**attempt.delayed_failure))
 
     def _is_running(self, attempt: Attempt) -> bool:
-        return attempt.is_running and self._is_held(attempt)
+        return attempt.is_running and self._is_current(attempt)
 
-    def _is_held(self, attempt: Attempt) -> bool:
+    def _is_current(self, attempt: Attempt) -> bool:
         return self._attempts.get(attempt.assigned.task_id) is attempt
 
-    def _ended(self, endings: AttemptEndings) -> None:
+    def _on_endings(self, endings: AttemptEndings) -> None:
         self._seen_index = max(self._seen_index, endings.index)
         for ending in endings.attempts:
             attempt = self._attempts.get(ending.task_id)
@@ -637,7 +643,7 @@ class Worker:
                 self._abandon(attempt)
         self._send_reports()
         self._start_waiting()
-        self._changed.set()
+        self._attempts_changed.set()
 
     def _check_lease(self) -> None:
         """Stops handlers once the lease is lost. Each is reported when it returns, because handing
@@ -654,7 +660,7 @@ class Worker:
             reason = DISCONNECTED
             logger.warning("%s: stopping %d tasks", reason, len(running))
         else:
-            was_stalled = time.monotonic() - self._watched_at > 2 * CHECK_SECONDS
+            was_stalled = time.monotonic() - self._checked_at > 2 * CHECK_SECONDS
             reason = STALLED if was_stalled else LEASE_EXPIRED
             logger.warning(
                 "the lease expired: stopping %d tasks; "
@@ -675,15 +681,17 @@ class Worker:
 
     def _hand_back(self, attempt: Attempt, reason: str) -> None:
         self._abandon(attempt)
-        self._report(attempt.end(handed_back=reason))
+        self._report(attempt.create_report(handed_back=reason))
 
     def _report(self, report: TaskReport) -> None:
         self._unsent.append(report)
-        self._changed.set()
+        self._attempts_changed.set()
         if not self._slots.waiting:
             self._background.loop.call_soon(self._send_unsent)
         elif self._report_timer is None:
-            self._report_timer = self._background.loop.call_later(REPORT_SECONDS, self._send_unsent)
+            self._report_timer = self._background.loop.call_later(
+                REPORT_BATCH_SECONDS, self._send_unsent
+            )
 
     def _send_unsent(self) -> None:
         if self._report_timer is not None:
@@ -699,16 +707,16 @@ class Worker:
     def _resend_reports(self) -> None:
         self._send_reports(one.report for one in self._attempts.values() if one.report is not None)
 
-    def _send_reports(self, fresh: Iterable[TaskReport] = ()) -> None:
+    def _send_reports(self, new_reports: Iterable[TaskReport] = ()) -> None:
         """Needs no lease: the leader accepts a report unless the log has ended its attempt."""
-        reports = self._window.admit(fresh)
+        reports = self._window.admit(new_reports)
         if reports:
             # Send progress and logs first, because the mesh ignores them after the report.
-            self._say_words()
-        for part in in_parts(reports):
-            self._stream.send(reports=TaskReports(reports=part))
+            self._send_progress_and_logs()
+        for batch in in_batches(reports):
+            self._stream.send(reports=TaskReports(reports=batch))
 
-    def _beat(self) -> None:
+    def _send_keepalive(self) -> None:
         now = time.monotonic()
         self._abandoned = {
             one: since for one, since in self._abandoned.items() if now - since < KEY_HOLD_SECONDS
@@ -719,17 +727,16 @@ class Worker:
             if may_hold_key(one) and self._is_recalled(one)
         }
         keepalive = WorkerKeepalive(
-            sequence=self._lease.ask(),
+            sequence=self._lease.begin_renewal(),
             recalled_index=self._permit.recalled_index(now),
             permit=PermitRequest(
                 permit_ms=round(self._permit.needed_seconds * 1000), running_task_ids=running
             ),
         )
         self._stream.send(keepalive=keepalive)
-        self._say_words()
+        self._send_progress_and_logs()
 
-    def _say_words(self) -> None:
-        """Sends the handlers' progress and log lines."""
+    def _send_progress_and_logs(self) -> None:
         if not self._stream.is_open:
             return
         progress, logs = [], []
@@ -742,13 +749,13 @@ class Worker:
             if latest is not None:
                 progress.append(TaskProgress(**key, percent=latest.percent, data=latest.data))
             while current.lines:
-                count = min(len(current.lines), LINES_OF_A_LOG)
+                count = min(len(current.lines), MAX_LINES_PER_LOG)
                 lines = [current.lines.popleft() for _ in range(count)]
                 logs.append(TaskLog(**key, lines=lines))
-        for some in in_parts(progress):
-            self._stream.send(progress=TaskProgresses(tasks=some))
-        for part in in_parts(logs):
-            self._stream.send(logs=TaskLogs(tasks=part))
+        for progress_batch in in_batches(progress):
+            self._stream.send(progress=TaskProgresses(tasks=progress_batch))
+        for log_batch in in_batches(logs):
+            self._stream.send(logs=TaskLogs(tasks=log_batch))
 
 
 def may_hold_key(attempt: Attempt) -> bool:
@@ -757,15 +764,15 @@ def may_hold_key(attempt: Attempt) -> bool:
     return has_key and attempt.is_dispatched and attempt.outcome is None
 
 
-def in_parts(items: Iterable[T]) -> Iterator[list[T]]:
+def in_batches(items: Iterable[T]) -> Iterator[list[T]]:
     """Splits the items into groups that each fit in one message."""
-    part: list[T] = []
+    batch: list[T] = []
     size = 0
     for item in items:
         size += item.ByteSize() + 8
-        if part and size > MESSAGE_BYTES:
-            yield part
-            part, size = [], item.ByteSize()
-        part.append(item)
-    if part:
-        yield part
+        if batch and size > MAX_MESSAGE_BYTES:
+            yield batch
+            batch, size = [], item.ByteSize()
+        batch.append(item)
+    if batch:
+        yield batch

@@ -42,7 +42,7 @@ class Writes:
     def __init__(self, mesh: Mesh, retry_for: float, now: Callable[[], float]) -> None:
         self._mesh = mesh
         self._submissions = Batcher(self._send_submissions, retry_for, now, expires=True)
-        # Giving up on a step would repeat its work.
+        # Steps never expire here, because dropping one would repeat its work.
         self._steps = Batcher(self._send_steps, retry_for, now, expires=False)
         self._last_id = 0
 
@@ -64,25 +64,25 @@ class Writes:
     async def _send_submissions(
         self, batch: Batch[SubmitTaskRequest]
     ) -> BatchResponse[SubmitTaskResponse]:
-        ends_at = time.monotonic() + batch.retry_for
+        deadline = time.monotonic() + batch.retry_for
         tasks, deliveries = batch.items, batch.deliveries
         unsupported = await self._unsupported(tasks, batch.retry_for)
         # The positions of the tasks in the request.
-        sent = [at for at in range(len(tasks)) if at not in unsupported]
+        sent = [index for index in range(len(tasks)) if index not in unsupported]
         # An earlier attempt of the parent may have submitted a child.
         has_children = any(task.parent for task in tasks)
 
         def count(change: int) -> None:
-            for at in sent:
-                deliveries[at].count(change)
+            for index in sent:
+                deliveries[index].count(change)
 
         async def send(expires_at_ms: int) -> SubmitTasksResponse:
             def request(sent_before: bool) -> SubmitTasksRequest:
-                sent[:] = [at for at in sent if not deliveries[at].is_withdrawn]
+                sent[:] = [index for index in sent if not deliveries[index].is_withdrawn]
                 if not sent:
-                    raise withdrawn()
+                    raise withdrawn_error()
                 return SubmitTasksRequest(
-                    items=[tasks[at] for at in sent],
+                    items=[tasks[index] for index in sent],
                     resend=sent_before or batch.was_sent or has_children,
                     expires_at_ms=expires_at_ms,
                     brief=True,
@@ -93,19 +93,21 @@ class Writes:
             response: SubmitTasksResponse = await self._mesh.call(
                 lambda node: node.tasks.SubmitTasks,
                 request,
-                retry_for=ends_at - time.monotonic(),
-                changes=True,
-                first_try=FIRST_TRY_SECONDS,
+                retry_for=deadline - time.monotonic(),
+                is_write=True,
+                first_try_seconds=FIRST_TRY_SECONDS,
                 stream=lambda node: node.tasks.StreamSubmissions,
                 on_delivery=count,
             )
             return response
 
-        response = await self._mesh.in_log_time(send) if sent else SubmitTasksResponse()
-        outcomes = outcomes_of([tasks[at] for at in sent], response.results)
+        response = await self._mesh.with_log_time_expiry(send) if sent else SubmitTasksResponse()
+        outcomes = outcomes_of([tasks[index] for index in sent], response.results)
         if len(sent) < len(tasks):
             known = {**unsupported, **dict(zip(sent, outcomes, strict=True))}
-            outcomes = [known[at] if at in known else withdrawn() for at in range(len(tasks))]
+            outcomes = [
+                known[index] if index in known else withdrawn_error() for index in range(len(tasks))
+            ]
         return BatchResponse(outcomes, response.credit_bytes)
 
     async def _unsupported(
@@ -114,9 +116,9 @@ class Writes:
         """By position: the errors of tasks with an option that an older node would ignore."""
         errors: dict[int, Exception] = {}
         for field, version in OPTION_VERSIONS.items():
-            using = [at for at, task in enumerate(tasks) if task.HasField(field)]
-            if using and not await self._mesh.is_upgraded(retry_for, version):
-                errors |= {at: not_upgraded(field, version) for at in using}
+            positions = [index for index, task in enumerate(tasks) if task.HasField(field)]
+            if positions and not await self._mesh.is_upgraded(retry_for, version):
+                errors |= {index: not_upgraded(field, version) for index in positions}
         return errors
 
     async def _send_steps(self, batch: Batch[StepWrite]) -> BatchResponse[None]:
@@ -125,7 +127,7 @@ class Writes:
             lambda node: node.tasks.RecordSteps,
             lambda _: request,
             retry_for=batch.retry_for,
-            changes=True,
+            is_write=True,
             stream=lambda node: node.tasks.StreamSteps,
             on_delivery=lambda _: None,
         )
@@ -138,8 +140,8 @@ class Writes:
 
         Each is greater than the previous one, because tasks run in the order of their IDs.
         """
-        drawn = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
-        number = self._last_id = max(drawn, self._last_id + 1)
+        candidate = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
+        number = self._last_id = max(candidate, self._last_id + 1)
         return "".join([DIGIT_PAIRS[number >> shift & 1023] for shift in range(120, -1, -10)])
 
 
@@ -150,7 +152,7 @@ def new_id() -> str:
     return "".join(CROCKFORD[number >> shift & 31] for shift in range(125, -1, -5))
 
 
-def withdrawn() -> UnavailableError:
+def withdrawn_error() -> UnavailableError:
     return UnavailableError("no_node", "not accepted: the call timed out before it was sent")
 
 

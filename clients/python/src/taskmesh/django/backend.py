@@ -42,7 +42,7 @@ STATUSES = {
     "cancelled": TaskResultStatus.FAILED,
 }
 #: Each Django task has its own values for these.
-PER_TASK = {"queue", "priority", "run_at", "delay"}
+PER_TASK_OPTIONS = {"queue", "priority", "run_at", "delay"}
 
 #: The Django tasks, by their type on the mesh.
 _declared: dict[str, Any] = {}
@@ -58,7 +58,7 @@ class TaskmeshBackend(BaseTaskBackend):
 
     def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
         super().__init__(alias, params)
-        valid = {*DjangoOptions.__annotations__, "retry_on", "soft_timeout"} - PER_TASK
+        valid = {*DjangoOptions.__annotations__, "retry_on", "soft_timeout"} - PER_TASK_OPTIONS
         for option in self.options.keys() - valid:
             raise ImproperlyConfigured(
                 f"TASKS[{alias!r}]['OPTIONS'][{option!r}] is not a valid key; "
@@ -118,10 +118,10 @@ class TaskmeshBackend(BaseTaskBackend):
             args,
             kwargs,
             status=STATUSES.get(info.status, TaskResultStatus.READY),
-            enqueued_at=_local(info.created_at),
-            started_at=_local(starts[0] if starts else info.started_at),
-            last_attempted_at=_local(info.started_at),
-            finished_at=_local(info.finished_at),
+            enqueued_at=_to_project_time(info.created_at),
+            started_at=_to_project_time(starts[0] if starts else info.started_at),
+            last_attempted_at=_to_project_time(info.started_at),
+            finished_at=_to_project_time(info.finished_at),
             errors=[_error_of(one) for one in info.history if one.error or one.stack],
             worker_ids=[workers.get(at + 1) or info.worker_id or "" for at in range(info.attempts)],
         )
@@ -154,7 +154,7 @@ def _as_submitted(task: Any, submitted: TaskInfo | CurrentTask) -> Any:
         queue_name=submitted.queue,
         priority=int(submitted.metadata.get(PRIORITY, task.priority)),
         backend=submitted.metadata.get(BACKEND),
-        run_after=_local(getattr(submitted, "run_at", None)),
+        run_after=_to_project_time(getattr(submitted, "run_at", None)),
     )
 
 
@@ -172,7 +172,7 @@ def _result(task: Any, id: str, args: Any, kwargs: Any, **fields: Any) -> Any:
     )
 
 
-def _local(time: datetime | None) -> Any:
+def _to_project_time(time: datetime | None) -> Any:
     return time if time is None or settings.USE_TZ else timezone.make_naive(time)
 
 
@@ -198,7 +198,7 @@ class _Run:
             args,
             kwargs,
             status=TaskResultStatus.RUNNING,
-            enqueued_at=_local(self._current.created_at),
+            enqueued_at=_to_project_time(self._current.created_at),
             started_at=now,
             last_attempted_at=now,
             worker_ids=[socket.gethostname()] * self._current.attempt,

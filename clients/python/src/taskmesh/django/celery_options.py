@@ -18,26 +18,28 @@ from .unsupported import unsupported_option
 EXPIRES_AT, EXPIRES_IN = "celery.expires_at", "celery.expires_in"
 SOFT_TIME_LIMIT, IGNORE_RESULT = "celery.soft_time_limit", "celery.ignore_result"
 #: Options that are accepted with the one value that describes what taskmesh does.
-FIXED = {"serializer": "json", "retry": True, "track_started": True, "typing": True}
+FIXED_OPTIONS = {"serializer": "json", "retry": True, "track_started": True, "typing": True}
 
 
-def translate(call: str, given: Mapping[str, Any], base: Mapping[str, Any]) -> dict[str, Any]:
+def translate(
+    call: str, celery_options: Mapping[str, Any], base: Mapping[str, Any]
+) -> dict[str, Any]:
     """Adds Celery's options, or native ones, to the native options in `base`.
 
     :param call: the function that received them, for error messages
     """
     options = dict(base)
     metadata = dict(base.get("metadata") or {})
-    for name, value in given.items():
-        if value is None or (name in FIXED and FIXED[name] == value):
+    for name, value in celery_options.items():
+        if value is None or (name in FIXED_OPTIONS and FIXED_OPTIONS[name] == value):
             continue
         if name == "countdown":
             with converting(name, value, "a number of seconds"):
                 options["delay"] = max(0, seconds_of(value))
         elif name == "eta":
-            options["run_at"] = aware(name, value)
+            options["run_at"] = to_aware_datetime(name, value)
         elif name == "expires" and isinstance(value, datetime):
-            metadata[EXPIRES_AT] = aware(name, value).isoformat()
+            metadata[EXPIRES_AT] = to_aware_datetime(name, value).isoformat()
         elif name == "expires":
             metadata.pop(EXPIRES_AT, None)
             with converting(name, value, "a number of seconds, or a datetime"):
@@ -59,7 +61,7 @@ def translate(call: str, given: Mapping[str, Any], base: Mapping[str, Any]) -> d
     return {**options, "metadata": metadata} if metadata else options
 
 
-def aware(field: str, time: Any) -> datetime:
+def to_aware_datetime(field: str, time: Any) -> datetime:
     """Celery reads a naive time as UTC."""
     with converting(field, time, "a datetime"):
         parsed: datetime = datetime.fromisoformat(time) if isinstance(time, str) else time

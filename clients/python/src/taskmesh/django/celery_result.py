@@ -13,7 +13,7 @@ from .unsupported import unsupported_attribute, unsupported_option
 #: The name of the error of a task that has expired.
 REVOKED = "TaskRevokedError"
 #: Celery reports PENDING for a task that it does not know.
-UNKNOWN = ("not_found", "not_committed", "not_relayed")
+UNKNOWN_TASK_CODES = ("not_found", "not_committed", "not_relayed")
 
 
 class AsyncResult:
@@ -109,7 +109,7 @@ class AsyncResult:
         try:
             return self.handle.info()
         except TaskmeshError as error:
-            if error.code not in UNKNOWN:
+            if error.code not in UNKNOWN_TASK_CODES:
                 raise
             return None
 

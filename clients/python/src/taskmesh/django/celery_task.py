@@ -14,14 +14,14 @@ from types import MethodType
 from typing import Any, NoReturn, TypeVar, cast, overload
 
 from ..app import error_types
-from ..attempt import LONGEST_RETRY
+from ..attempt import MAX_RETRY_DELAY_SECONDS
 from ..current_task import CurrentTask, current_task
 from ..errors import NonRetryableError, RetryAfterError, invalid
 from ..handle import Handle
 from ..local_mesh import LocalMesh
 from ..options import Options, submission_of
-from ..soft_timeout import limit_function
-from .celery_options import IGNORE_RESULT, SOFT_TIME_LIMIT, aware, expiry_of, translate
+from ..soft_timeout import run_function_with_limit
+from .celery_options import IGNORE_RESULT, SOFT_TIME_LIMIT, expiry_of, to_aware_datetime, translate
 from .celery_result import AsyncResult
 from .registry import app, type_of
 from .tagged_task import TaggedTask
@@ -103,43 +103,48 @@ class SharedTask(TaggedTask[..., R]):
 
     MaxRetriesExceededError = MaxRetriesExceededError
 
-    def __init__(self, function: Callable[..., R], name: str | None, given: dict[str, Any]) -> None:
+    def __init__(
+        self, function: Callable[..., R], name: str | None, raw_options: dict[str, Any]
+    ) -> None:
         if inspect.iscoroutinefunction(function):
             raise unsupported("async def with shared_task", "use taskmesh.django.task")
-        own = {key: given.pop(key, default) for key, default in DEFAULTS.items()}
-        retry_on, soft_timeout = given.pop("retry_on", None), given.pop("soft_timeout", None)
+        settings = {key: raw_options.pop(key, default) for key, default in DEFAULTS.items()}
+        retry_on, soft_timeout = (
+            raw_options.pop("retry_on", None),
+            raw_options.pop("soft_timeout", None),
+        )
         #: With a native retry option, the mesh's rules apply.
-        has_native_retries = retry_on is not None or "max_attempts" in given
-        options = translate("shared_task", given, {"child": False})
+        has_native_retries = retry_on is not None or "max_attempts" in raw_options
+        options = translate("shared_task", raw_options, {"child": False})
         super().__init__(
             app,
             type_of(function, name),
-            MethodType(function, self) if own["bind"] else function,
+            MethodType(function, self) if settings["bind"] else function,
             cast(Options, options),
             retry_on if has_native_retries else (),
-            own["soft_time_limit"] or soft_timeout,
+            settings["soft_time_limit"] or soft_timeout,
         )
         self.run = self.function
-        self.max_retries: int | None = own["max_retries"]
-        self.default_retry_delay: float = own["default_retry_delay"]
-        self.autoretry_for = error_types("autoretry_for", own["autoretry_for"])
-        self.dont_autoretry_for = error_types("dont_autoretry_for", own["dont_autoretry_for"])
-        self.retry_kwargs: dict[str, Any] = dict(own["retry_kwargs"])
-        self.retry_backoff: float = own["retry_backoff"]
-        self.retry_backoff_max: float = own["retry_backoff_max"]
-        self.retry_jitter: bool = own["retry_jitter"]
-        self.reject_on_worker_lost = bool(own["reject_on_worker_lost"])
-        self.ignore_result: bool = own["ignore_result"]
-        self.soft_time_limit, self.time_limit = self.soft_timeout, given.get("time_limit")
+        self.max_retries: int | None = settings["max_retries"]
+        self.default_retry_delay: float = settings["default_retry_delay"]
+        self.autoretry_for = error_types("autoretry_for", settings["autoretry_for"])
+        self.dont_autoretry_for = error_types("dont_autoretry_for", settings["dont_autoretry_for"])
+        self.retry_kwargs: dict[str, Any] = dict(settings["retry_kwargs"])
+        self.retry_backoff: float = settings["retry_backoff"]
+        self.retry_backoff_max: float = settings["retry_backoff_max"]
+        self.retry_jitter: bool = settings["retry_jitter"]
+        self.reject_on_worker_lost = bool(settings["reject_on_worker_lost"])
+        self.ignore_result: bool = settings["ignore_result"]
+        self.soft_time_limit, self.time_limit = self.soft_timeout, raw_options.get("time_limit")
         self.queue = options.get("queue")
-        if own["acks_late"] is False:
+        if settings["acks_late"] is False:
             raise unsupported("acks_late=False", "a task always runs again if its worker dies")
         for option in self.retry_kwargs.keys() - {"countdown", "max_retries"}:
             raise unsupported(f"retry_kwargs[{option!r}]", "use countdown or max_retries")
         if self.reject_on_worker_lost and self.retry_on is not None:
             self.retry_on += (ChildProcessError,)
         if not has_native_retries:
-            self.options["max_attempts"] = self._attempts_needed(own["bind"])
+            self.options["max_attempts"] = self._attempts_needed(settings["bind"])
 
     def _attempts_needed(self, is_bound: bool) -> int:
         limit = self.retry_kwargs.get("max_retries", self.max_retries)
@@ -244,9 +249,9 @@ class SharedTask(TaggedTask[..., R]):
                 f"a task with bind=True has {MAX_ATTEMPTS}"
             )
         if countdown is None and eta is not None:
-            countdown = (aware("eta", eta) - datetime.now(UTC)).total_seconds()
+            countdown = (to_aware_datetime("eta", eta) - datetime.now(UTC)).total_seconds()
         seconds = max(0, self.default_retry_delay if countdown is None else countdown)
-        if seconds > LONGEST_RETRY:
+        if seconds > MAX_RETRY_DELAY_SECONDS:
             raise unsupported("a retry delay of more than 24 hours", "submit a new task")
         message = f"retry in {seconds:g} s" + (f": {exc!r}" if exc else "")
         raise Retry(message, exc, seconds) from exc
@@ -276,7 +281,9 @@ class SharedTask(TaggedTask[..., R]):
         seconds = float(current.metadata.get(SOFT_TIME_LIMIT, self.soft_timeout or 0))
         token = _request.set(request)
         try:
-            result = self._autoretrying(partial(limit_function, seconds, call) if seconds else call)
+            result = self._autoretrying(
+                partial(run_function_with_limit, seconds, call) if seconds else call
+            )
         finally:
             _request.reset(token)
         ignores_result = current.metadata.get(IGNORE_RESULT, str(bool(self.ignore_result)))
@@ -290,9 +297,9 @@ class SharedTask(TaggedTask[..., R]):
                 raise
             options = self.retry_kwargs.copy()
             if self.retry_backoff:
-                longest = max(1, self.retry_backoff) * 2**self.request.retries
-                longest = min(longest, self.retry_backoff_max)
-                options["countdown"] = random.uniform(0, longest) if self.retry_jitter else longest
+                delay = max(1, self.retry_backoff) * 2**self.request.retries
+                delay = min(delay, self.retry_backoff_max)
+                options["countdown"] = random.uniform(0, delay) if self.retry_jitter else delay
             self.retry(exc=error, **options)
 
 

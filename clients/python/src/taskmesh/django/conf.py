@@ -84,13 +84,13 @@ RULES: dict[str, Rule] = {
 
 
 def problems_of(
-    path: str, given: Any, rules: Mapping[str, Rule], required: Iterable[str] = ()
+    path: str, values: Any, rules: Mapping[str, Rule], required: Iterable[str] = ()
 ) -> list[str]:
     """A value of None counts as omitted. Messages leave out values, which may be secret."""
-    if not isinstance(given, Mapping):
+    if not isinstance(values, Mapping):
         return [f"{path} must be a dict"]
-    problems = [f"{path}[{key!r}] is required" for key in required if given.get(key) is None]
-    for key, value in given.items():
+    problems = [f"{path}[{key!r}] is required" for key in required if values.get(key) is None]
+    for key, value in values.items():
         if key not in rules:
             similar = difflib.get_close_matches(str(key).upper(), rules, n=1)
             remedy = f"did you mean {similar[0]!r}?" if similar else f"use {', '.join(rules)}"
@@ -108,8 +108,8 @@ def read_config() -> Config:
     """:raises ImproperlyConfigured: naming each invalid key"""
     if problems := setting_problems():
         raise ImproperlyConfigured("; ".join(problems))
-    given = getattr(settings, "TASKMESH", {})
-    return Config(**{key.lower(): value for key, value in given.items() if value is not None})
+    values = getattr(settings, "TASKMESH", {})
+    return Config(**{key.lower(): value for key, value in values.items() if value is not None})
 
 
 def is_testing() -> bool:

@@ -63,8 +63,8 @@ class DjangoApp(App):
         super().__init__()
         self._config: Config | None = None
         #: Test helpers replace `_connection`, and take precedence over the settings.
-        self._unreplaced = self._connection
-        self._by_mode: dict[Mode, PerProcess[Connection]] = {}
+        self._default_connection = self._connection
+        self._connections_by_mode: dict[Mode, PerProcess[Connection]] = {}
         self._lock = PerProcess(threading.Lock)
         self.on_process_start(databases.prepare_process)
 
@@ -76,14 +76,16 @@ class DjangoApp(App):
 
     @property
     def connection(self) -> Connection:
-        if self._connection is not self._unreplaced:
+        if self._connection is not self._default_connection:
             return self._connection.get()
         config = self.config
         mode = config.test_mode if is_testing() else config.mode
         with self._lock.get():
-            if mode not in self._by_mode:
-                self._by_mode[mode] = PerProcess(partial(self._connect_in, mode, config))
-            return self._by_mode[mode].get()
+            if mode not in self._connections_by_mode:
+                self._connections_by_mode[mode] = PerProcess(
+                    partial(self._connect_in, mode, config)
+                )
+            return self._connections_by_mode[mode].get()
 
     def _connect_in(self, mode: Mode, config: Config) -> Connection:
         if mode != "mesh":
@@ -92,7 +94,7 @@ class DjangoApp(App):
         return self._connect()
 
     def _reload_settings(self) -> None:
-        previous, self._by_mode, self._config = self._by_mode, {}, None
+        previous, self._connections_by_mode, self._config = self._connections_by_mode, {}, None
         for one in previous.values():
             if connection := one.pop():
                 connection.close()
@@ -120,15 +122,15 @@ class DjangoApp(App):
         return declared
 
     def submit(self, name: str, data: Any = None, **options: Unpack[DjangoOptions]) -> Handle[Any]:
-        submission, on_commit = self._prepared(Submission(name, data, options))
+        submission, on_commit = self._prepare(Submission(name, data, options))
         if waiting := open_transactions(on_commit):
-            return self._deferring(waiting)(submission)
+            return self._deferred_submitter(waiting)(submission)
         return super().submit(submission.type, data, **submission.options)
 
     async def asubmit(
         self, name: str, data: Any = None, **options: Unpack[DjangoOptions]
     ) -> Handle[Any]:
-        submission, on_commit = self._prepared(Submission(name, data, options))
+        submission, on_commit = self._prepare(Submission(name, data, options))
         # A transaction belongs to the thread on which the coroutine's queries run.
         if await sync_to_async(open_transactions)(on_commit):
             return await sync_to_async(self.submit)(name, data, **options)
@@ -138,39 +140,41 @@ class DjangoApp(App):
         outcomes: dict[int, SubmissionOutcome] = {}
         immediate: dict[int, Submission] = {}
         submitters: dict[object, Callable[[Submission], Handle[Any]] | None] = {}
-        for at, (submission, on_commit) in enumerate(map(self._prepared, tasks)):
+        for index, (submission, on_commit) in enumerate(map(self._prepare, tasks)):
             try:
                 if on_commit not in submitters:
                     waiting = open_transactions(on_commit)
-                    submitters[on_commit] = self._deferring(waiting) if waiting else None
+                    submitters[on_commit] = self._deferred_submitter(waiting) if waiting else None
                 if defer := submitters[on_commit]:
-                    outcomes[at] = defer(submission)
+                    outcomes[index] = defer(submission)
                 else:
-                    immediate[at] = submission
+                    immediate[index] = submission
             except TaskmeshError as error:
-                outcomes[at] = error
+                outcomes[index] = error
         if immediate:
             outcomes.update(zip(immediate, super().submit_many(immediate.values()), strict=True))
-        return [outcomes[at] for at in range(len(outcomes))]
+        return [outcomes[index] for index in range(len(outcomes))]
 
     async def asubmit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
         if await sync_to_async(open_transactions)(True):
             return await sync_to_async(self.submit_many)(tasks)
-        return await super().asubmit_many(self._prepared(one)[0] for one in tasks)
+        return await super().asubmit_many(self._prepare(one)[0] for one in tasks)
 
-    def _prepared(self, given: Submission) -> tuple[Submission, object]:
+    def _prepare(self, original: Submission) -> tuple[Submission, object]:
         """Separates `on_commit` from the options that the mesh knows."""
-        if not isinstance(given, Submission):
+        if not isinstance(original, Submission):
             raise invalid("tasks", "must hold Submissions, such as email.submission(to=...)")
-        options: dict[str, Any] = dict(given.options)
+        options: dict[str, Any] = dict(original.options)
         on_commit = options.pop("on_commit", None)
-        name = shortened(given.type) if isinstance(given.type, str) else given.type
-        submission = Submission(name, given.data, cast(Options, options))
+        name = shortened(original.type) if isinstance(original.type, str) else original.type
+        submission = Submission(name, original.data, cast(Options, options))
         return submission, self.config.on_commit if on_commit is None else on_commit
 
-    def _deferring(self, waiting: builtins.list[Any]) -> Callable[[Submission], Handle[Any]]:
+    def _deferred_submitter(
+        self, waiting: builtins.list[Any]
+    ) -> Callable[[Submission], Handle[Any]]:
         # No relay reads the outbox for a test's mesh or for a local mode.
-        has_relay = self._connection is self._unreplaced and not self.connection.is_local
+        has_relay = self._connection is self._default_connection and not self.connection.is_local
         for database in waiting:
             if has_relay and database.alias == self.config.outbox:
                 return partial(write_to_outbox, self, database)

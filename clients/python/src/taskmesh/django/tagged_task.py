@@ -77,5 +77,5 @@ class TaggedTask(DjangoTask[P, R]):
     def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         return {key: tagged(value) for key, value in super()._data_of(args, kwargs).items()}
 
-    def _restored(self, data: dict[str, Any]) -> dict[str, Any]:
-        return {key: untagged(value) for key, value in super()._restored(data).items()}
+    def _restore_arguments(self, data: dict[str, Any]) -> dict[str, Any]:
+        return {key: untagged(value) for key, value in super()._restore_arguments(data).items()}
