@@ -19,21 +19,21 @@
 -- {"waiting", number of nodes without state}
 -- {"settling", milliseconds left}
 -- {"living", ID of a node that has state and will write its formation record}
-local formation, stateful, since = KEYS[2], KEYS[3], KEYS[4]
-local expect, mesh, settle = tonumber(ARGV[1]), ARGV[2], tonumber(ARGV[3])
+local formation_key, stateful_ids, first_call_key = KEYS[2], KEYS[3], KEYS[4]
+local required_nodes, mesh_id, settle_ms = tonumber(ARGV[1]), ARGV[2], tonumber(ARGV[3])
 local caller, channel, voters = ARGV[4], ARGV[5], tonumber(ARGV[6])
 
-local current = redis.call('GET', formation)
+local current = redis.call('GET', formation_key)
 if current then
-  return { 'formed', current, redis.call('SISMEMBER', stateful, caller) }
+  return { 'formed', current, redis.call('SISMEMBER', stateful_ids, caller) }
 end
 
 allow_oom()
-local first = tonumber(redis.call('GET', since) or '')
+local first_call_ms = tonumber(redis.call('GET', first_call_key) or '')
 -- A time in the future means that the Redis clock was set back.
-if not first or first > now then
-  first = now
-  redis.call('SET', since, string.format('%d', now))
+if not first_call_ms or first_call_ms > now_ms then
+  first_call_ms = now_ms
+  redis.call('SET', first_call_key, string.format('%d', now_ms))
 end
 
 local ids, addresses = {}, {}
@@ -46,15 +46,15 @@ for _, id in ipairs(live) do
     addresses[id] = node.address
   end
 end
-if #ids < expect then return { 'waiting', #ids } end
+if #ids < required_nodes then return { 'waiting', #ids } end
 
-local left = first + settle - now
-if left > 0 then return { 'settling', left } end
+local remaining_ms = first_call_ms + settle_ms - now_ms
+if remaining_ms > 0 then return { 'settling', remaining_ms } end
 
 table.sort(ids)
 local members = {}
-for i = 1, expect do members[i] = { id = ids[i], address = addresses[ids[i]] } end
-current = cjson.encode({ meshId = mesh, members = members, voters = voters })
-redis.call('SET', formation, current)
-redis.call('PUBLISH', channel, 'formed ' .. mesh)
+for i = 1, required_nodes do members[i] = { id = ids[i], address = addresses[ids[i]] } end
+current = cjson.encode({ meshId = mesh_id, members = members, voters = voters })
+redis.call('SET', formation_key, current)
+redis.call('PUBLISH', channel, 'formed ' .. mesh_id)
 return { 'formed', current, 0 }

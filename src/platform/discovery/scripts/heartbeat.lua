@@ -16,48 +16,48 @@
 --
 -- Returns {"registered" | "mismatch", formation record or "", previous record if different or ""}, or
 -- {"replaced", the other node's record, ""}.
-local node, index, formation, stateful = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
-local id, record, life, channel = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-local mesh, own = ARGV[5], ARGV[6]
+local node_key, index_key, formation_key, stateful_ids = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
+local id, record, ttl_ms, channel = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local mesh_id, own_formation = ARGV[5], ARGV[6]
 
-local function is_superseded(found)
-  for _, one in ipairs(cjson.decode(ARGV[7])) do
-    if one == found then return true end
+local function is_superseded(found_mesh_id)
+  for _, superseded_id in ipairs(cjson.decode(ARGV[7])) do
+    if superseded_id == found_mesh_id then return true end
   end
   return false
 end
 
-local before = get_leased(node) or ''
-if mesh ~= '' and before ~= '' and before ~= record then
-  local ok, other = pcall(cjson.decode, before)
-  if ok and type(other) == 'table' and other.meshId == mesh
+local previous = get_leased(node_key) or ''
+if mesh_id ~= '' and previous ~= '' and previous ~= record then
+  local ok, other = pcall(cjson.decode, previous)
+  if ok and type(other) == 'table' and other.meshId == mesh_id
     and (tonumber(other.incarnation) or 0) > tonumber(ARGV[8]) then
-    return { 'replaced', before, '' }
+    return { 'replaced', previous, '' }
   end
 end
 
 allow_oom()
-local current = redis.call('GET', formation) or ''
+local current = redis.call('GET', formation_key) or ''
 local changed = false
-if mesh ~= '' then
+if mesh_id ~= '' then
   if current == '' then
-    redis.call('SET', formation, own)
-    current, changed = own, true
+    redis.call('SET', formation_key, own_formation)
+    current, changed = own_formation, true
   else
     local ok, decoded = pcall(cjson.decode, current)
-    local found = ok and type(decoded) == 'table' and decoded.meshId
-    if found ~= mesh then
-      if not is_superseded(found) then return { 'mismatch', current, '' } end
-      redis.call('SET', formation, own)
-      redis.call('DEL', stateful)
-      current, changed = own, true
+    local found_mesh_id = ok and type(decoded) == 'table' and decoded.meshId
+    if found_mesh_id ~= mesh_id then
+      if not is_superseded(found_mesh_id) then return { 'mismatch', current, '' } end
+      redis.call('SET', formation_key, own_formation)
+      redis.call('DEL', stateful_ids)
+      current, changed = own_formation, true
     end
   end
-  redis.call('SADD', stateful, id)
+  redis.call('SADD', stateful_ids, id)
 end
 
-if before == record then before = '' else changed = true end
-set_leased(node, record, life)
-redis.call('SADD', index, id)
+if previous == record then previous = '' else changed = true end
+set_leased(node_key, record, ttl_ms)
+redis.call('SADD', index_key, id)
 if changed then redis.call('PUBLISH', channel, 'changed ' .. id) end
-return { 'registered', current, before }
+return { 'registered', current, previous }

@@ -10,7 +10,7 @@ local INDEX, DEADLINES = REGISTRY .. 'index', REGISTRY .. 'deadlines'
 local NODE, COPY = REGISTRY .. 'node:', REGISTRY .. 'copy:'
 
 local clock = redis.call('TIME')
-local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
+local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)
 
 local function name_of(key)
   return string.sub(key, #REGISTRY + 1)
@@ -26,17 +26,17 @@ local function get_leased(key)
   local value = redis.call('GET', key)
   if value then return value end
   local deadline = tonumber(redis.call('ZSCORE', DEADLINES, name_of(key)))
-  return deadline ~= nil and deadline > now and redis.call('GET', COPY .. name_of(key))
+  return deadline ~= nil and deadline > now_ms and redis.call('GET', COPY .. name_of(key))
 end
 
-local function set_deadline(key, life)
-  redis.call('ZADD', DEADLINES, string.format('%d', now + life), name_of(key))
+local function set_deadline(key, ttl_ms)
+  redis.call('ZADD', DEADLINES, string.format('%d', now_ms + ttl_ms), name_of(key))
 end
 
-local function set_leased(key, value, life)
-  redis.call('SET', key, value, 'PX', life)
+local function set_leased(key, value, ttl_ms)
+  redis.call('SET', key, value, 'PX', ttl_ms)
   redis.call('SET', COPY .. name_of(key), value)
-  set_deadline(key, life)
+  set_deadline(key, ttl_ms)
 end
 
 local function delete_copy(name)
@@ -51,7 +51,7 @@ end
 
 -- Returns the IDs of the live nodes and their records by ID. Removes expired entries.
 local function live_nodes()
-  for _, name in ipairs(redis.call('ZRANGEBYSCORE', DEADLINES, '-inf', string.format('%d', now))) do
+  for _, name in ipairs(redis.call('ZRANGEBYSCORE', DEADLINES, '-inf', string.format('%d', now_ms))) do
     delete_copy(name)
   end
   local candidates = redis.call('SMEMBERS', INDEX)

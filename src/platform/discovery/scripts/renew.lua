@@ -5,8 +5,8 @@
 -- ARGV[1] TTL in milliseconds
 --
 -- Returns {record, formation record}, with nil for one that is missing or was evicted.
-local node, life = KEYS[1], ARGV[1]
+local node_key, ttl_ms = KEYS[1], ARGV[1]
 
 allow_oom()
-if redis.call('PEXPIRE', node, life) == 1 then set_deadline(node, life) end
-return redis.call('MGET', node, KEYS[2])
+if redis.call('PEXPIRE', node_key, ttl_ms) == 1 then set_deadline(node_key, ttl_ms) end
+return redis.call('MGET', node_key, KEYS[2])

@@ -6,15 +6,15 @@
 -- ARGV[2] TTL in milliseconds, or 0 to release
 --
 -- Returns the holder, or "" if the lock was released.
-local turn = KEYS[1]
-local starter, life = ARGV[1], tonumber(ARGV[2])
+local lock_key = KEYS[1]
+local caller, ttl_ms = ARGV[1], tonumber(ARGV[2])
 
-local holder = get_leased(turn)
-if holder and holder ~= starter then return holder end
+local holder = get_leased(lock_key)
+if holder and holder ~= caller then return holder end
 allow_oom()
-if life > 0 then
-  set_leased(turn, starter, life)
-  return starter
+if ttl_ms > 0 then
+  set_leased(lock_key, caller, ttl_ms)
+  return caller
 end
-delete_leased(turn)
+delete_leased(lock_key)
 return ''

@@ -7,11 +7,11 @@
 -- ARGV[3] channel
 --
 -- Returns 1 if it was removed, otherwise 0.
-local node, index = KEYS[1], KEYS[2]
+local node_key, index_key = KEYS[1], KEYS[2]
 local id, record, channel = ARGV[1], ARGV[2], ARGV[3]
 
-if get_leased(node) ~= record then return 0 end
-delete_leased(node)
-redis.call('SREM', index, id)
+if get_leased(node_key) ~= record then return 0 end
+delete_leased(node_key)
+redis.call('SREM', index_key, id)
 redis.call('PUBLISH', channel, 'left ' .. id)
 return 1

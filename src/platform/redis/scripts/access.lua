@@ -3,11 +3,11 @@
 -- the list against the scripts.
 -- KEYS[1] prefix of the mesh's keys
 -- Returns {command, reason for the denial, …}
-local at = KEYS[1] .. "access:"
-local text, list, hash, set = at .. "text", at .. "list", at .. "hash", at .. "set"
-local sorted, stream, other = at .. "sorted", at .. "stream", at .. "other"
+local prefix = KEYS[1] .. "access:"
+local text, list, hash, set = prefix .. "text", prefix .. "list", prefix .. "hash", prefix .. "set"
+local sorted, stream, other = prefix .. "sorted", prefix .. "stream", prefix .. "other"
 -- The wording of Redis 6.2, 7.0 and 7.2. A command may also be disabled entirely.
-local DENIED = {
+local DENIAL_PATTERNS = {
   "noperm", "the user executing the script can't", "acl failure", "unknown redis command", "unknown command",
   "undeclared key", -- Dragonfly, unless scripts may access keys that are not in KEYS
 }
@@ -26,15 +26,15 @@ local calls = {
   { "ZREVRANGEBYSCORE", sorted, "+inf", "-inf" }, { "ZRANGEBYLEX", sorted, "-", "+" },
   { "ZSCAN", sorted, "0" }, { "ZREM", sorted, "1" }, { "XADD", stream, "1-1", "field", "1" },
   { "XRANGE", stream, "-", "+" }, { "XREVRANGE", stream, "+", "-" }, { "XREAD", "STREAMS", stream, "0" },
-  { "XTRIM", stream, "MAXLEN", 0 }, { "PUBLISH", at .. "channel", "1" }, { "DEL", other },
+  { "XTRIM", stream, "MAXLEN", 0 }, { "PUBLISH", prefix .. "channel", "1" }, { "DEL", other },
   { "STRLEN", text }, { "XLEN", stream }, { "UNLINK", text, list, hash, set, sorted, stream },
 }
 for _, call in ipairs(calls) do
   local reply = redis.pcall(unpack(call))
-  local why = type(reply) == "table" and reply.err
-  for _, words in ipairs(why and DENIED or {}) do
-    if string.find(string.lower(why), words, 1, true) then
-      denied[#denied + 1], denied[#denied + 2] = call[1], why
+  local message = type(reply) == "table" and reply.err
+  for _, pattern in ipairs(message and DENIAL_PATTERNS or {}) do
+    if string.find(string.lower(message), pattern, 1, true) then
+      denied[#denied + 1], denied[#denied + 2] = call[1], message
       break
     end
   end

@@ -4,13 +4,13 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  index before the first entry   ARGV[2] index of the last entry   ARGV[3] its term
 -- ARGV[4]  entries in MessagePack: {index, at_ms, {command, …}}; a command: {kind, …}
--- ARGV[5]  about how many records the stream of events keeps   ARGV[6] identity of the mesh, "-" for none
+-- ARGV[5]  approximate maximum length of the event stream   ARGV[6] identity of the mesh, "-" for none
 -- ARGV[7…] large payloads, which submit commands refer to by position
--- Returns  outcomes in MessagePack, "" when there is nothing to tell;
+-- Returns  outcomes in MessagePack, or "" if there are none;
 --          error "APPLIEDMISMATCH <applied index>" when ARGV[1] is not the applied index, or
---          "APPLIEDMISMATCH -1" while a snapshot is being loaded, and where a script died half done;
---          error "FOREIGNMESH <identity>" where this is the queue of another mesh;
---          error "LATERLAYOUT <layout>" where a later release has written it
+--          "APPLIEDMISMATCH -1" while a snapshot is being loaded, or after a script failed midway;
+--          error "FOREIGNMESH <identity>" if the queue belongs to another mesh;
+--          error "LATERLAYOUT <layout>" if a later release has written it
 --- @include "applied.lua"
 --- @include "events.lua"
 --- @include "dump-record.lua"
@@ -28,7 +28,7 @@ local transitions, strides = {}, {}
 --- @enclose "run-commands.lua"
 -- Redis recreates every function on each call, so the less common commands are defined only if needed.
 local FIRST_STEP_KIND, LAST_STEP_KIND, VARIABLES_KIND = 90, 91, 96
-local has_others = false
+local has_other_commands = false
 do
   local has_steps, has_variables = false, false
   for _, entry in ipairs(entries) do
@@ -36,7 +36,7 @@ do
       local kind = command[1]
       if kind >= FIRST_STEP_KIND and kind <= LAST_STEP_KIND then has_steps = true
       elseif kind == VARIABLES_KIND then has_variables = true
-      elseif not transitions[kind] then has_others = true end
+      elseif not transitions[kind] then has_other_commands = true end
     end
   end
   if has_steps then
@@ -46,9 +46,9 @@ do
 --- @enclose "variable-commands.lua"
   end
 end
-if has_others then
+if has_other_commands then
 --- @include "removal.lua"
--- Call it before a dead or cancelled task is removed.
+-- Releases the children and dependencies of a dead or cancelled task. Call it before removing the task.
 local function release_relatives(entry, id, state)
   children.begin_release(entry, id, state)
   local family = family_of(state)
@@ -58,13 +58,13 @@ end
 --- @enclose "upkeep-commands.lua"
 end
 
-local refused = position.open(ARGV[6])
-if refused then return refused end
-if redis.call("EXISTS", RESTORING) == 1 then position.index = NOT_WHOLE end
+local rejection = position.open(ARGV[6])
+if rejection then return rejection end
+if redis.call("EXISTS", RESTORING) == 1 then position.index = PARTIALLY_UPDATED end
 if position.index ~= ARGV[1] then
   return redis.error_reply("APPLIEDMISMATCH " .. position.index)
 end
-previous_event = tonumber(position.last) or tonumber(position.index)
+previous_event_index = tonumber(position.last) or tonumber(position.index)
 
 local ids, count = {}, 0
 for _, entry in ipairs(entries) do
@@ -81,10 +81,10 @@ for _, entry in ipairs(entries) do
 end
 load(ids)
 --- @include "allow-oom.lua"
-if #entries > 0 then position.write(NOT_WHOLE, 0, position.index) end
+if #entries > 0 then position.write(PARTIALLY_UPDATED, 0, position.index) end
 -- Older releases apply entries without maintaining the backlog index. backlog-lines.lua then rebuilds it.
 if (redis.call("SET", BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then
-  position.write(NOT_WHOLE, 0, position.index)
+  position.write(PARTIALLY_UPDATED, 0, position.index)
   redis.call("UNLINK", BACKLOG)
   redis.call("HSET", BACKLOG_REBUILD, "lane", "", "after", "-1")
 end
@@ -95,6 +95,6 @@ for _, entry in ipairs(entries) do
 end
 flush()
 close_dump()
-position.write(ARGV[2], ARGV[3], previous_event)
+position.write(ARGV[2], ARGV[3], previous_event_index)
 redis.call("PUBLISH", APPLIED, ARGV[2])
 return #outcomes > 0 and cmsgpack.pack(outcomes) or ""

@@ -1,33 +1,33 @@
 -- Checks that task states agree with the sets that list them. Read-only.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  "" to look at tasks, whatever sets they are in; or the name of a set, to look at its members
+-- ARGV[1]  "" to check that each task is in the right sets, or the name of a set to check its members
 -- ARGV[2…] ids
--- Returns  {applied entry as stored, contradictions, running}: contradictions as {id, text, id, text, …},
+-- Returns  {applied entry as stored, mismatches, running}: mismatches as {id, text, id, text, …},
 --          running tasks as {id, worker, fence, changed, …}, the last two in decimal
 --- @include "options.lua"
 --- @include "backlog-index.lua"
 --- @include "steps.lua"
 
--- The audit's findings, and the checks for deadlines, unique keys and dependencies.
 local applied_index, is_backlog_indexed = 0, false
-local found, running = {}, {}
+local mismatches, running = {}, {}
 
-local function tell(id, text)
-  found[#found + 1], found[#found + 2] = id, text
+local function report_mismatch(id, text)
+  mismatches[#mismatches + 1], mismatches[#mismatches + 2] = id, text
 end
 
 local function expect_in(id, key, score)
-  local held = redis.call("ZSCORE", key, id)
+  local actual = redis.call("ZSCORE", key, id)
   local name = string.sub(key, #PREFIX + 1)
-  if not held then
-    tell(id, "is missing in the set " .. name)
-  elseif tonumber(held) ~= tonumber(score) then
-    tell(id, "stands at " .. held .. " in the set " .. name .. ", not at " .. score)
+  if not actual then
+    report_mismatch(id, "is missing in the set " .. name)
+  elseif tonumber(actual) ~= tonumber(score) then
+    report_mismatch(id, "stands at " .. actual .. " in the set " .. name .. ", not at " .. score)
   end
 end
 
-local function look_at_options(id, state, options)
-  if has_ended(state) then
+-- Checks the indexes of deadlines, dependencies, and debounce and unique keys.
+local function check_options(id, state, options)
+  if is_finished(state) then
     if options[AWAITED] == 1 then expect_in(id, SETTLING, state[STATUS] == COMPLETED and 1 or 0) end
     return
   end
@@ -36,56 +36,60 @@ local function look_at_options(id, state, options)
   if options[DEBOUNCE] then expect_in(id, DEBOUNCING .. options[DEBOUNCE][1], state[SEQUENCE]) end
   local key = options[UNIQUE_KEY]
   if key ~= "" and redis.call("GET", UNIQUE .. key) ~= id then
-    tell(id, "does not hold its unique key " .. key)
+    report_mismatch(id, "does not hold its unique key " .. key)
   end
 end
 
--- Checks that the sets agree with a task's state, and records mismatches in `found`.
 local STATUS_NAME = { "scheduled", "pending", "running", "completed", "failed", "dead", "cancelled" }
 
-local function set_of(state)
+local function status_set_of(state)
   return STATUS_INDEX[state[STATUS]] or (PENDING_IN .. state[LANE])
 end
 
-local function look_at_task(id, state)
+-- Checks that the sets agree with a task's state.
+local function check_task(id, state)
   expect_in(id, ALL, state[SEQUENCE])
-  expect_in(id, set_of(state), state[SEQUENCE])
+  expect_in(id, status_set_of(state), state[SEQUENCE])
   local queue = string.match(state[LANE], ":(.*)$")
-  if not redis.call("ZSCORE", QUEUES, queue) then tell(id, "is of the queue " .. queue .. ", which is not listed") end
+  if not redis.call("ZSCORE", QUEUES, queue) then
+    report_mismatch(id, "is of the queue " .. queue .. ", which is not listed")
+  end
   local status = state[STATUS]
   local family, held = family_of(state), is_held(state)
   if family and family[PARENT] ~= "" then expect_in(id, CHILDREN_OF .. family[PARENT], state[SEQUENCE]) end
   local tree = family and family[TREE]
   if tree and tree[IS_STALE] == 1 then expect_in(id, STALE_BRANCHES, tree[REPORT] == 0 and 1 or 0) end
   if held and status == COMPLETED and not is_awaited(state) then expect_in(id, HELD, state[SEQUENCE]) end
-  if ENDED_INDEX[status] and not held then
-    local key, score, of_queue = retention_of(state, status)
+  if FINISHED_INDEX[status] and not held then
+    local key, score, queue_set = retention_of(state, status)
     expect_in(id, key, score)
-    if of_queue then expect_in(id, of_queue, state[FINISHED_AT]) end
+    if queue_set then expect_in(id, queue_set, state[FINISHED_AT]) end
   end
   if status == SCHEDULED and has_due_time(state) then expect_in(id, DUE, state[RUN_AT]) end
-  if state[OPTIONS] ~= "" then look_at_options(id, state, options_of(state)) end
+  if state[OPTIONS] ~= "" then check_options(id, state, options_of(state)) end
   if status == PENDING and not redis.call("ZSCORE", LANES, state[LANE]) then
-    tell(id, "is pending in the lane " .. state[LANE] .. ", which is not listed")
+    report_mismatch(id, "is pending in the lane " .. state[LANE] .. ", which is not listed")
   end
   if status == PENDING and is_backlog_indexed and not redis.call("ZSCORE", BACKLOG, backlog_member(id, state)) then
-    tell(id, "is missing in the set backlog")
+    report_mismatch(id, "is missing in the set backlog")
   end
   local prefix = order_prefix(state)
   for _, member in ipairs(prefix and { order_members(id, state, prefix) } or {}) do
     local is_listed = redis.call("ZSCORE", KEY_ORDER, member) ~= false
     if is_listed ~= blocks_key(state) then
-      tell(id, is_listed and "still blocks its key in the set key-order" or "is missing in the set key-order")
+      report_mismatch(id, is_listed and "still blocks its key in the set key-order" or "is missing in the set key-order")
     end
   end
-  if state[RESULT] == ELSEWHERE and redis.call("EXISTS", RESULT_OF .. id) == 0 then
-    tell(id, "has lost its result")
+  if state[RESULT] == STORED_SEPARATELY and redis.call("EXISTS", RESULT_OF .. id) == 0 then
+    report_mismatch(id, "has lost its result")
   end
   local step_fields = redis.call("HLEN", STEPS .. id)
-  local is_asleep = state.suspension and #state.suspension[FOR_SLEEPS] > 0
-  if (step_fields > 0 or is_asleep) and step_fields ~= 2 * steps.count(id) + 1 then tell(id, "has lost steps") end
+  local is_sleeping = state.suspension and #state.suspension[FOR_SLEEPS] > 0
+  if (step_fields > 0 or is_sleeping) and step_fields ~= 2 * steps.count(id) + 1 then
+    report_mismatch(id, "has lost steps")
+  end
   if state[CHANGED] > applied_index then
-    tell(id, "was changed by entry " .. state[CHANGED] .. ", past the last one applied")
+    report_mismatch(id, "was changed by entry " .. state[CHANGED] .. ", past the last one applied")
   end
   if status == RUNNING then
     for _, value in ipairs({ id, state[WORKER], tostring(state[FENCE]), tostring(state[CHANGED]) }) do
@@ -95,13 +99,14 @@ local function look_at_task(id, state)
 end
 
 -- Whether a task in this state belongs in the named set.
-local function belongs(name, state)
+local function belongs_in(name, state)
   local key = PREFIX .. name
   if key == ALL then return true end
   if key == DUE then return state[STATUS] == SCHEDULED and has_due_time(state) end
-  if key == DEADLINES then return not has_ended(state) and options_of(state)[DEADLINE] > 0 end
+  if key == DEADLINES then return not is_finished(state) and options_of(state)[DEADLINE] > 0 end
   if key == HELD then return state[STATUS] == COMPLETED and is_held(state) end
-  return key == set_of(state) or (has_ended(state) and key == retention_of(state, state[STATUS]) and not is_held(state))
+  return key == status_set_of(state)
+    or (is_finished(state) and key == retention_of(state, state[STATUS]) and not is_held(state))
 end
 
 local applied = redis.call("GET", APPLIED) or "0"
@@ -115,12 +120,14 @@ for i = 2, #ARGV do
   local value = redis.call("GET", STATE .. id)
   local state = value and unpack_state(value)
   if set == "" then
-    if state then look_at_task(id, state) end
+    if state then check_task(id, state) end
   elseif not state then
     -- The member may have been removed since its name was read.
-    if redis.call("ZSCORE", PREFIX .. set, id) then tell(id, "is listed in " .. set .. ", and is no task") end
-  elseif not belongs(set, state) and redis.call("ZSCORE", PREFIX .. set, id) then
-    tell(id, "is " .. STATUS_NAME[state[STATUS]] .. ", and listed in " .. set)
+    if redis.call("ZSCORE", PREFIX .. set, id) then
+      report_mismatch(id, "is listed in " .. set .. ", and is no task")
+    end
+  elseif not belongs_in(set, state) and redis.call("ZSCORE", PREFIX .. set, id) then
+    report_mismatch(id, "is " .. STATUS_NAME[state[STATUS]] .. ", and listed in " .. set)
   end
 end
-return { applied, found, running }
+return { applied, mismatches, running }

@@ -1,4 +1,4 @@
--- Reads the heads of ordered keys.
+-- Reads the head of each ordered key, which is the task whose turn it is to run.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV     queue, key, queue, key, …
 -- Returns  the states of the heads that exist

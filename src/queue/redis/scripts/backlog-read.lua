@@ -10,25 +10,25 @@ local line, pages = ARGV[1], {}
 for i = 5, #ARGV, 3 do
   local name, limit = line .. "\0" .. ARGV[i], tonumber(ARGV[i + 2])
   local members, keys = seek(BACKLOG, name, place_of(ARGV[i + 1]), limit + 1), {}
-  for n = 1, math.min(limit, #members) do keys[n] = STATE .. id_in(members[n], #name) end
+  for n = 1, math.min(limit, #members) do keys[n] = STATE .. task_id_of(members[n], #name) end
   pages[#pages + 1] = { ARGV[i], #members > limit and 1 or 0, #keys > 0 and redis.call("MGET", unpack(keys)) or {} }
 end
 
--- Seeking pays only past a key with many tasks, so the page grows while keys have few.
+-- A new seek is worthwhile only to skip a key with many tasks, so the page grows while keys have few.
 local MIN_PAGE, MAX_PAGE, MEMBERS_PER_SEEK = 2, 512, 4
-local queue, key, left = string.match(line, ":([^\1]*)"), ARGV[2], tonumber(ARGV[3])
-local size, state_keys, targets = MIN_PAGE, {}, {}
-while left > 0 do
-  local members, found = seek(BACKLOG, line, key .. "\1", size), 0
+local queue, key, remaining = string.match(line, ":([^\1]*)"), ARGV[2], tonumber(ARGV[3])
+local page_size, state_keys, targets = MIN_PAGE, {}, {}
+while remaining > 0 do
+  local members, found = seek(BACKLOG, line, key .. "\1", page_size), 0
   for n, member in ipairs(members) do
-    local its_key = string.match(member, "^%Z*", #line + 2)
-    if its_key == key then
+    local member_key = string.match(member, "^%Z*", #line + 2)
+    if member_key == key then
       pages[#pages][2] = 1
-    elseif found == left or n == size then
+    elseif found == remaining or n == page_size then
       break -- only the member after it would show whether this key has more
     else
-      key, found = its_key, found + 1
-      local id, states = id_in(member, #line + 1 + #key), {}
+      key, found = member_key, found + 1
+      local id, states = task_id_of(member, #line + 1 + #key), {}
       pages[#pages + 1] = { key, 0, states }
       local head, place = id, nil
       if ARGV[4] == "1" then head, place = head_of(queue, key) end
@@ -37,9 +37,9 @@ while left > 0 do
       end
     end
   end
-  if #members < size then break end
-  left = left - found
-  size = found * MEMBERS_PER_SEEK >= size and math.min(2 * size, MAX_PAGE) or MIN_PAGE
+  if #members < page_size then break end
+  remaining = remaining - found
+  page_size = found * MEMBERS_PER_SEEK >= page_size and math.min(2 * page_size, MAX_PAGE) or MIN_PAGE
 end
 if #state_keys > 0 then
   for n, state in ipairs(redis.call("MGET", unpack(state_keys))) do targets[n][1] = state end

@@ -6,9 +6,9 @@
 -- Returns  "OK"; error "COUNTINGLOST …" while a snapshot is being loaded, or has to be, and "LATERLAYOUT <layout>"
 --- @include "applied.lua"
 --- @include "clock.lua"
-local refused = position.open("-")
-if refused then return refused end
-if redis.call("EXISTS", RESTORING) == 1 or position.index == NOT_WHOLE then
+local rejection = position.open("-")
+if rejection then return rejection end
+if redis.call("EXISTS", RESTORING) == 1 or position.index == PARTIALLY_UPDATED then
   return redis.error_reply("COUNTINGLOST a snapshot is loaded")
 end
 redis.call("UNLINK", COUNTING, COUNTED)

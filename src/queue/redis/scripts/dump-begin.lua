@@ -2,10 +2,10 @@
 -- saves unread values before later entries change them. Only one dump runs at a time. An abandoned dump
 -- expires with its lease.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  owner   ARGV[2] lease in ms   ARGV[3] tasks that one entry may submit
--- ARGV[4]  most bytes that are kept for it
+-- ARGV[1]  owner   ARGV[2] lease in ms   ARGV[3] maximum tasks that one entry may submit
+-- ARGV[4]  maximum total size of the before-images, in bytes
 -- ARGV[5]  "1" if an older release may lead: the lease is then a TTL instead of a deadline
--- Returns  what is applied, "<index> <term>"; "" while another dump, or a restore, is under way or due,
+-- Returns  the applied "<index> <term>"; "" while another dump or a restore is running, or a restore is needed,
 --          and while an older release has too many tasks to settle; error "LATERLAYOUT <layout>"
 --- @include "applied.lua"
 --- @include "clock.lua"
@@ -17,10 +17,10 @@ if redis.call("EXISTS", DUMP) == 1 then
   local deadline_ms = tonumber(redis.call("HGET", DUMP, "deadline_ms"))
   if not deadline_ms or deadline_ms > clock_ms() then return "" end
 end
-local refused = position.open("-")
-if refused then return refused end
+local rejection = position.open("-")
+if rejection then return rejection end
 local index = position.index
-if index == NOT_WHOLE then return "" end
+if index == PARTIALLY_UPDATED then return "" end
 -- An older leader keeps no image of a completed task whose dependents have yet to be updated.
 local ids = has_ttl and redis.call("ZRANGEBYSCORE", SETTLING, 1, 1, "LIMIT", 0, MAX_SETTLING + 1) or {}
 if #ids > MAX_SETTLING then return "" end

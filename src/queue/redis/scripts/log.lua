@@ -9,20 +9,20 @@ local MAX_LINES, MAX_BYTES = 1000, 65536
 local added, at = 0, 1
 while at < #ARGV do
   local id, count = ARGV[at], tonumber(ARGV[at + 2])
-  if is_ahead(ARGV[at + 1]) or redis.call("EXISTS", STATE .. id) == 1 then
+  if is_fence_unapplied(ARGV[at + 1]) or redis.call("EXISTS", STATE .. id) == 1 then
     local key = LOG .. id
     local last = redis.call("XREVRANGE", key, "+", "-", "COUNT", 1)[1]
-    local place, newest = 1, 1
+    local offset, newest_offset = 1, 1
     if last then
       local start, length = string.match(last[1], "^(%d+)-(%d+)$")
-      place, newest = start + length, tonumber(start)
+      offset, newest_offset = start + length, tonumber(start)
     end
     for n = at + 3, at + 2 + count do
-      redis.call("XADD", key, string.format("%.0f-%d", place, #ARGV[n]), "line", ARGV[n])
-      place, newest = place + #ARGV[n], place
+      redis.call("XADD", key, string.format("%.0f-%d", offset, #ARGV[n]), "line", ARGV[n])
+      offset, newest_offset = offset + #ARGV[n], offset
     end
     -- The newest line stays even if it is too large: an empty stream would reject the ID of the next one.
-    redis.call("XTRIM", key, "MINID", string.format("%.0f", math.max(1, math.min(newest, place - MAX_BYTES))))
+    redis.call("XTRIM", key, "MINID", string.format("%.0f", math.max(1, math.min(newest_offset, offset - MAX_BYTES))))
     redis.call("XTRIM", key, "MAXLEN", MAX_LINES)
     added = added + count
   end

@@ -6,13 +6,13 @@
 -- Returns  the number of values stored
 --- @include "state.lua"
 --- @include "ahead.lua"
-local kept = 0
+local stored_count = 0
 for i = 1, #ARGV, 3 do
   local value = redis.call("GET", STATE .. ARGV[i])
   local state = value and unpack_state(value)
-  if is_ahead(ARGV[i + 1]) or (state and state[FENCE] == tonumber(ARGV[i + 1])) then
+  if is_fence_unapplied(ARGV[i + 1]) or (state and state[FENCE] == tonumber(ARGV[i + 1])) then
     redis.call("SET", PROGRESS .. ARGV[i], ARGV[i + 1] .. " " .. ARGV[i + 2])
-    kept = kept + 1
+    stored_count = stored_count + 1
   end
 end
-return kept
+return stored_count

@@ -9,27 +9,27 @@
 --          error "LATERLAYOUT <layout>" if a later release has written it
 --- @include "allow-oom.lua"
 --- @include "applied.lua"
-local refused = position.open(ARGV[5])
-if refused then return refused end
+local rejection = position.open(ARGV[5])
+if rejection then return rejection end
 local applied, term = position.index, nil
 
 -- The last fully applied entry, regardless of any failed script or restore since.
-local whole = tonumber(applied == NOT_WHOLE and position.last or applied) or 0
+local last_intact_index = tonumber(applied == PARTIALLY_UPDATED and position.last or applied) or 0
 if redis.call("EXISTS", RESTORING) == 1 then
-  local held = redis.pcall("HMGET", RESTORING, "term", "keep")
-  applied, term, whole = NOT_WHOLE, tonumber(held[1]), tonumber(held[2]) or 0
+  local previous = redis.pcall("HMGET", RESTORING, "term", "keep")
+  applied, term, last_intact_index = PARTIALLY_UPDATED, tonumber(previous[1]), tonumber(previous[2]) or 0
 end
 if applied ~= ARGV[4] or (term and term > tonumber(ARGV[2])) then
   return redis.error_reply("RESTOREINTERRUPTED Redis has applied entry " .. applied)
 end
 
 -- A Redis that is behind the snapshot may have completed tasks that were deleted since.
-if ARGV[6] == "1" and whole < tonumber(ARGV[3]) then whole = 0 end
+if ARGV[6] == "1" and last_intact_index < tonumber(ARGV[3]) then last_intact_index = 0 end
 
 -- Write the marker first, so that the state is not trusted until the restore finishes.
 if not term then redis.call("UNLINK", RESTORING) end
 redis.call("HSET", RESTORING, "token", ARGV[1], "term", ARGV[2], "index", ARGV[3], "step", 0,
-  "keep", math.min(whole, tonumber(ARGV[3])), "pass", "remove", "cursor", "0")
+  "keep", math.min(last_intact_index, tonumber(ARGV[3])), "pass", "remove", "cursor", "0")
 redis.call("UNLINK", SETTINGS)
 position.write(0, 0, "-")
 redis.call("PUBLISH", APPLIED, 0)

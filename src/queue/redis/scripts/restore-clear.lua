@@ -10,11 +10,11 @@
 --- @include "restoring.lua"
 
 -- The keys that a snapshot replaces, by their name up to the first colon, or by their whole name.
-local OF_ONE_TASK = {
+local TASK_KEY_TYPES = {
   ["task:"] = true, ["data:"] = true, ["result:"] = true, ["progress:"] = true, ["log:"] = true, ["steps:"] = true,
   ["adopted:"] = true,
 }
-local FOLLOWS = {
+local REBUILT_KEY_TYPES = {
   ["pending:"] = true, ["counts:"] = true, ["idempotent:"] = true, ["unique:"] = true, ["dependents:"] = true,
   ["children:"] = true, ["debouncing:"] = true, ["keyed:"] = true, ["ended:"] = true,
 }
@@ -24,45 +24,45 @@ local SETS = {
 }
 for _, key in pairs(STATUS_INDEX) do SETS[#SETS + 1] = key end
 
--- Whether the task is completed, has its result, and is unchanged since entry `keep`.
-local function stays(id, keep)
+-- Whether the task is completed, has its result, and is unchanged since entry `keep_through`.
+local function is_retained(id, keep_through)
   local value = redis.pcall("GET", STATE .. id)
   local is_state, state = pcall(unpack_state, value)
-  return is_state and state[STATUS] == COMPLETED and state[CHANGED] <= keep
-    and (state[RESULT] ~= ELSEWHERE or redis.call("EXISTS", RESULT_OF .. id) == 1)
+  return is_state and state[STATUS] == COMPLETED and state[CHANGED] <= keep_through
+    and (state[RESULT] ~= STORED_SEPARATELY or redis.call("EXISTS", RESULT_OF .. id) == 1)
 end
 
--- For keys that only grow with the log. They remain valid unless they have the wrong type.
-local function drop_unless(kind, key)
+-- For append-only keys, which remain valid after a restore unless they have the wrong type.
+local function delete_unless_type(kind, key)
   if redis.call("TYPE", key).ok ~= kind then redis.call("UNLINK", key) end
 end
 
-local interrupted = take_step()
+local interrupted = advance_restore()
 if interrupted then return interrupted end
-local pass, cursor, keep = unpack(redis.call("HMGET", RESTORING, "pass", "cursor", "keep"))
+local pass, cursor, keep_through = unpack(redis.call("HMGET", RESTORING, "pass", "cursor", "keep"))
 
-local function remove(families, ids)
-  local doomed = {}
-  for i, family in ipairs(families) do
-    if FOLLOWS[family] or (OF_ONE_TASK[family] and not stays(ids[i], tonumber(keep))) then
-      doomed[#doomed + 1] = PREFIX .. family .. ids[i]
+local function delete_keys(key_types, ids)
+  local keys = {}
+  for i, key_type in ipairs(key_types) do
+    if REBUILT_KEY_TYPES[key_type] or (TASK_KEY_TYPES[key_type] and not is_retained(ids[i], tonumber(keep_through))) then
+      keys[#keys + 1] = PREFIX .. key_type .. ids[i]
     end
   end
-  for first = 1, #doomed, MAX_ARGS do
-    redis.call("UNLINK", unpack(doomed, first, math.min(first + MAX_ARGS - 1, #doomed)))
+  for first = 1, #keys, MAX_ARGS do
+    redis.call("UNLINK", unpack(keys, first, math.min(first + MAX_ARGS - 1, #keys)))
   end
 end
 
 -- Flushes the tasks as if they were new, which adds them to every derived set.
-local function list(families, ids)
+local function reindex_tasks(key_types, ids)
   local found = {}
-  for i, family in ipairs(families) do
-    if family == "task:" and not redis.call("ZSCORE", ALL, ids[i]) then found[#found + 1] = ids[i] end
+  for i, key_type in ipairs(key_types) do
+    if key_type == "task:" and not redis.call("ZSCORE", ALL, ids[i]) then found[#found + 1] = ids[i] end
   end
   load(found)
   for _, id in ipairs(found) do
     if not is_changed[id] then
-      if tasks[id][OPTIONS] ~= "" then forget_needs(tasks[id]) end
+      if tasks[id][OPTIONS] ~= "" then clear_holds(tasks[id]) end
       stored_status[id], is_changed[id], changed[#changed + 1] = nil, true, id
     end
   end
@@ -71,17 +71,17 @@ end
 
 if pass == "remove" and cursor == "0" then
   redis.call("UNLINK", unpack(SETS))
-  drop_unless("zset", QUEUES)
-  drop_unless("stream", EVENTS)
+  delete_unless_type("zset", QUEUES)
+  delete_unless_type("stream", EVENTS)
 end
 local pattern = string.gsub(PREFIX, "[%*%?%[%]\\]", "\\%0") .. "*"
 local scanned = redis.call("SCAN", cursor, "MATCH", pattern, "COUNT", ARGV[3])
-local families, ids = {}, {}
+local key_types, ids = {}, {}
 for i, key in ipairs(scanned[2]) do
-  families[i], ids[i] = string.match(string.sub(key, #PREFIX + 1), "^([^:]*:?)(.*)$")
+  key_types[i], ids[i] = string.match(string.sub(key, #PREFIX + 1), "^([^:]*:?)(.*)$")
 end
-if pass == "remove" then remove(families, ids) else list(families, ids) end
-local is_over = scanned[1] == "0"
-if is_over and pass == "list" then return 0 end
-redis.call("HSET", RESTORING, "cursor", scanned[1], "pass", is_over and "list" or pass)
+if pass == "remove" then delete_keys(key_types, ids) else reindex_tasks(key_types, ids) end
+local is_scan_done = scanned[1] == "0"
+if is_scan_done and pass == "list" then return 0 end
+redis.call("HSET", RESTORING, "cursor", scanned[1], "pass", is_scan_done and "list" or pass)
 return 1

@@ -6,7 +6,7 @@
 --- @include "allow-oom.lua"
 --- @include "applied.lua"
 --- @include "restoring.lua"
-local interrupted = take_step()
+local interrupted = advance_restore()
 if interrupted then return interrupted end
 position.open(ARGV[5])
 position.write(ARGV[3], ARGV[4], "-")

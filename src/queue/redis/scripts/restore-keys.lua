@@ -3,7 +3,7 @@
 -- ARGV[1]  token   ARGV[2] step   ARGV[3…] key, its expiry and task in MessagePack, …
 --- @include "allow-oom.lua"
 --- @include "restoring.lua"
-local interrupted = take_step()
+local interrupted = advance_restore()
 if interrupted then return interrupted end
 for i = 3, #ARGV, 2 do
   local until_ms = cmsgpack.unpack(ARGV[i + 1])

@@ -1,13 +1,13 @@
 -- Moves the applied index across the indexes that a recovery skipped. It deletes the events, which may
--- describe changes that were lost. A watcher that resumes from before the gap is told that they are gone.
+-- describe changes that were lost. A watcher that resumes from before the gap is notified that they were deleted.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  expected applied index   ARGV[2] new applied index   ARGV[3] its term
 -- ARGV[4]  identity of the mesh, "-" for none
 -- Returns  "OK"; error "RESTOREINTERRUPTED …" if Redis is at another index; the errors of position.open
 --- @include "allow-oom.lua"
 --- @include "applied.lua"
-local refused = position.open(ARGV[4])
-if refused then return refused end
+local rejection = position.open(ARGV[4])
+if rejection then return rejection end
 if position.index ~= ARGV[1] or redis.call("EXISTS", RESTORING) == 1 then
   return redis.error_reply("RESTOREINTERRUPTED Redis has applied entry " .. position.index)
 end

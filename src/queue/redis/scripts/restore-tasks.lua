@@ -4,14 +4,14 @@
 --- @include "allow-oom.lua"
 --- @include "removal.lua"
 --- @include "restoring.lua"
-local interrupted = take_step()
+local interrupted = advance_restore()
 if interrupted then return interrupted end
 local function restore_task(id, data, state)
   -- Remove the old copy, whose sequence and queue may differ.
   if tasks[id] then remove_tasks({ id }, true) end
-  if #state[RESULT] > 1 and string.sub(state[RESULT], 1, 1) == ELSEWHERE then
+  if #state[RESULT] > 1 and string.sub(state[RESULT], 1, 1) == STORED_SEPARATELY then
     redis.call("SET", RESULT_OF .. id, string.sub(state[RESULT], 2))
-    state[RESULT] = ELSEWHERE
+    state[RESULT] = STORED_SEPARATELY
   end
   tasks[id] = state
   changed[#changed + 1], is_changed[id] = id, true
@@ -25,7 +25,7 @@ local function restore_family(id, state)
   if family[CHILD_TOTAL] > 0 and holds_children(state) then
     redis.call("ZREM", RELEASING, id .. " " .. state[SEQUENCE])
   end
-  if family[TREE] and family[TREE][IS_STALE] == 1 then list_stale_branch(id, family[TREE]) end
+  if family[TREE] and family[TREE][IS_STALE] == 1 then index_stale_branch(id, family[TREE]) end
   if family[HELD_BY_PARENT] == 0 or holding_parent(family) then return end
   redis.call("ZADD", RELEASING, "LT", state[SEQUENCE], family[PARENT] .. " " .. family[PARENT_SEQUENCE])
 end
@@ -35,9 +35,10 @@ for i = 3, #ARGV, 4 do ids[#ids + 1] = ARGV[i] end
 load(ids)
 for i = 3, #ARGV, 4 do
   local id, data, state = ARGV[i], ARGV[i + 2], unpack_state(ARGV[i + 1])
-  local known = tasks[id]
-  if known and known[STATUS] == COMPLETED and state[STATUS] == COMPLETED and known[SEQUENCE] == state[SEQUENCE] then
-    known[OPTIONS] = state[OPTIONS] -- Redis already has the task and its result
+  local existing = tasks[id]
+  if existing and existing[STATUS] == COMPLETED and state[STATUS] == COMPLETED
+    and existing[SEQUENCE] == state[SEQUENCE] then
+    existing[OPTIONS] = state[OPTIONS] -- Redis already has the task and its result
     touch({ state[CHANGED] }, id)
     if is_awaited(state) then redis.call("ZADD", SETTLING, 1, id) end
   else

@@ -23,13 +23,13 @@ local function bytes_of(id)
   return bytes + redis.call("STRLEN", DATA .. id) + redis.call("STRLEN", RESULT_OF .. id)
 end
 
-local key, budget = ENDED_INDEX[tonumber(ARGV[1])] .. ARGV[5], tonumber(ARGV[4])
+local key, budget = FINISHED_INDEX[tonumber(ARGV[1])] .. ARGV[5], tonumber(ARGV[4])
 -- If the cursor's task has been removed, the scan ends and the next one starts over.
-local older = ARGV[2] == "" and redis.call("ZCARD", key) or redis.call("ZRANK", key, ARGV[2]) or 0
-if older == 0 then return { 0, 0, "", "" } end
-local ids, total = redis.call("ZRANGE", key, math.max(0, older - ARGV[3]), older - 1), 0
+local older_count = ARGV[2] == "" and redis.call("ZCARD", key) or redis.call("ZRANK", key, ARGV[2]) or 0
+if older_count == 0 then return { 0, 0, "", "" } end
+local ids, total = redis.call("ZRANGE", key, math.max(0, older_count - ARGV[3]), older_count - 1), 0
 for i = #ids, 1, -1 do
   total = total + bytes_of(ids[i])
   if total > budget then return { #ids - i + 1, total, "", redis.call("ZSCORE", key, ids[i]) } end
 end
-return { #ids, total, older > #ids and ids[1] or "", "" }
+return { #ids, total, older_count > #ids and ids[1] or "", "" }

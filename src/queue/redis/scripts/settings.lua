@@ -5,7 +5,7 @@
 -- Returns  1, or 0 if a newer copy is stored
 --- @include "allow-oom.lua"
 --- @include "keys.lua"
-local kept = tonumber(redis.call("HGET", SETTINGS, "index") or "0")
-if kept > tonumber(ARGV[1]) then return 0 end
+local stored_index = tonumber(redis.call("HGET", SETTINGS, "index") or "0")
+if stored_index > tonumber(ARGV[1]) then return 0 end
 redis.call("HSET", SETTINGS, "index", ARGV[1], "tables", ARGV[2])
 return 1

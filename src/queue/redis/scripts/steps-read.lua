@@ -1,6 +1,6 @@
 -- Reads one page of a task's steps, atomically with its state. Read-only.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  id   ARGV[2] last position of the previous page, or 0   ARGV[3] page size   ARGV[4] about how many bytes
+-- ARGV[1]  id   ARGV[2] last position of the previous page, or 0   ARGV[3] page size   ARGV[4] approximate byte limit
 -- Returns  nil if there is no such task, or MessagePack {fence of the running attempt or 0, start of the
 --          latest attempt, position to continue from or 0, {{record, event that it waits for, if sent}, …},
 --          fence of the last ended attempt if it was suspended, or 0}

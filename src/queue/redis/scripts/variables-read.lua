@@ -11,9 +11,9 @@ local function count_before(bound)
   return first and redis.call("ZRANK", VARIABLES, first) or redis.call("ZCARD", VARIABLES)
 end
 
-local left_bytes, pages = tonumber(ARGV[1]), {}
+local bytes_left, pages = tonumber(ARGV[1]), {}
 for at = 2, #ARGV, 3 do
-  if left_bytes <= 0 then break end
+  if bytes_left <= 0 then break end
   local key, after, limit = ARGV[at], ARGV[at + 1], tonumber(ARGV[at + 2])
   local keys, page = { key }, { 0, "" }
   if limit >= 0 then
@@ -22,16 +22,16 @@ for at = 2, #ARGV, 3 do
     keys = limit == 0 and {}
       or redis.call("ZRANGEBYLEX", VARIABLES, after == "" and from or "(" .. after, to, "LIMIT", 0, limit + 1)
   end
-  for i, one in ipairs(keys) do
-    if i > 1 and (i > limit or left_bytes <= 0) then
+  for i, variable_key in ipairs(keys) do
+    if i > 1 and (i > limit or bytes_left <= 0) then
       page[2] = keys[i - 1]
       break
     end
-    local stored = redis.call("GET", IDEMPOTENT .. one)
+    local stored = redis.call("GET", IDEMPOTENT .. variable_key)
     if stored then
-      page[#page + 1] = one
+      page[#page + 1] = variable_key
       page[#page + 1] = stored
-      left_bytes = left_bytes - #one - #stored
+      bytes_left = bytes_left - #variable_key - #stored
     end
   end
   pages[#pages + 1] = page

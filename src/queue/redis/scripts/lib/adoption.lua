@@ -1,10 +1,10 @@
--- A child submission whose unique key another task holds makes that task an adopted child. The parent
+-- If a child is submitted with a unique key that another task holds, the parent adopts that task. The parent
 -- counts it, lists it and keeps its result, but does not own it: cancelling the parent's descendants
--- leaves it alone. A link among the parent's steps maps the submitted ID to it, for later submissions.
+-- skips it. A link record in the parent's steps maps the submitted ID to it, for later submissions.
 -- The limits here bound the work of one transition. Changing them needs a mesh version.
 -- family.lua includes this file and provides the table `adoption`.
 
-local function position_in(list, value)
+local function index_in(list, value)
   for at, other in ipairs(list) do
     if other == value then return at end
   end
@@ -40,18 +40,18 @@ function adoption.waiters_of(id, limit)
 end
 
 -- Whether the holder is the parent or may wait for it, directly or through other tasks. Returns nil if
--- there are too many tasks to tell.
+-- there are too many tasks to search.
 function adoption.closes_cycle(parent_id, holder_id)
   local MAX_SEARCHED = 1000
   if holder_id == parent_id then return true end
   if family_of(tasks[holder_id], true)[CHILD_TOTAL] == 0 and not is_waiting(tasks[holder_id]) then return false end
-  local found, is_found = { parent_id }, { [parent_id] = true }
-  for _, id in ipairs(found) do
-    if #found > MAX_SEARCHED then return nil end
+  local visited, is_visited = { parent_id }, { [parent_id] = true }
+  for _, id in ipairs(visited) do
+    if #visited > MAX_SEARCHED then return nil end
     if tasks[id] == nil then load({ id }) end
     for _, waiter in ipairs(tasks[id] and adoption.waiters_of(id, MAX_SEARCHED) or {}) do
       if waiter == holder_id then return true end
-      if not is_found[waiter] then found[#found + 1], is_found[waiter] = waiter, true end
+      if not is_visited[waiter] then visited[#visited + 1], is_visited[waiter] = waiter, true end
     end
   end
   return false
@@ -59,40 +59,40 @@ end
 
 -- Returns whether a holder that is new to the parent becomes its child. If it should but cannot, also
 -- returns the reason. `scope` lists the queues that the submitter may access, or is false for all.
-function adoption.verdict(parent_id, holder_id, scope, has_room)
+function adoption.verdict(parent_id, holder_id, scope, has_capacity)
   local MAX_ADOPTERS = 1000
   local family = family_of(tasks[holder_id], true)
   if family[PARENT_SEQUENCE] == tasks[parent_id][SEQUENCE] then return false end
-  if scope and not position_in(scope, queue_of(tasks[holder_id][LANE])) then return false, OUT_OF_SCOPE end
+  if scope and not index_in(scope, queue_of(tasks[holder_id][LANE])) then return false, OUT_OF_SCOPE end
   local is_cycle = adoption.closes_cycle(parent_id, holder_id)
   if is_cycle then return false end
-  if is_cycle == nil or not has_room or #(family[ADOPTERS] or {}) >= MAX_ADOPTERS then return false, TOO_MANY end
+  if is_cycle == nil or not has_capacity or #(family[ADOPTERS] or {}) >= MAX_ADOPTERS then return false, TOO_MANY end
   return true
 end
 
--- Whether a task is in a branch that the parent already counts. False if that is too far to tell.
+-- Whether a task is in a branch that the parent already counts. Returns false if the tree is too deep to check.
 function adoption.is_counted(family, parent_id)
   local MAX_HEIGHT = 100
   for _ = 1, MAX_HEIGHT do
-    local above = family[TREE] and family[TREE][IS_BRANCH] == 1 and holding_parent(family)
-    if not above then return false end
+    local parent = family[TREE] and family[TREE][IS_BRANCH] == 1 and holding_parent(family)
+    if not parent then return false end
     if family[PARENT] == parent_id then return true end
-    family = family_of(above)
-    if position_in(family[TREE][SHARED_WITH], parent_id) then return true end
+    family = family_of(parent)
+    if index_in(family[TREE][SHARED_WITH], parent_id) then return true end
   end
   return false
 end
 
 -- Makes an adopted child and its descendants count as descendants of the parent.
-function adoption.share_branch(family, parent_id, counts)
-  local tree, parent_tree = descendants.tree_of(family), descendants.tree_of(counts)
+function adoption.share_branch(family, parent_id, parent_family)
+  local tree, parent_tree = descendants.tree_of(family), descendants.tree_of(parent_family)
   -- Its children from before mesh version 4 are not counted, so the parent's sums do not cover it.
   if tree[BRANCHES] < family[CHILD_TOTAL] then return end
   if adoption.is_counted(family, parent_id) then
     parent_tree[BRANCHES] = parent_tree[BRANCHES] + 1
   else
     table.insert(tree[SHARED_WITH], parent_id)
-    descendants.add_branch(counts, SHARED)
+    descendants.add_branch(parent_family, SHARED)
   end
 end
 
@@ -103,30 +103,30 @@ function adoption.link(entry, parent_id, id, sequence, holder_id, scope)
   if not parent or parent[STATUS] == COMPLETED then return false end
   local usage = steps.usage(parent_id)
   local record = { entry[1], entry[2], STEP_LINK, id, "-" .. sequence, 0, -1, holder_id }
-  local has_room = usage[steps.charge(usage, record)] <= MAX_LINKS
+  local has_capacity = usage[steps.charge(usage, record)] <= MAX_LINKS
   local is_new, is_child, omission = not redis.call("ZSCORE", ADOPTED .. parent_id, holder_id), false, nil
-  if is_new then is_child, omission = adoption.verdict(parent_id, holder_id, scope, has_room) end
+  if is_new then is_child, omission = adoption.verdict(parent_id, holder_id, scope, has_capacity) end
   if is_child then record[STEP_FENCE] = sequence end
-  if has_room then steps.append(parent_id, usage, record) end
+  if has_capacity then steps.append(parent_id, usage, record) end
 
   local family = adoption.family_of(holder)
-  local counts = holder == parent and family or adoption.family_of(parent)
-  if is_new and has_room then family[KEEPERS] = family[KEEPERS] + 1 end
+  local parent_family = holder == parent and family or adoption.family_of(parent)
+  if is_new and has_capacity then family[KEEPERS] = family[KEEPERS] + 1 end
   if is_child then
     table.insert(family[ADOPTERS], parent_id)
-    adoption.share_branch(family, parent_id, counts)
-    counts[CHILD_TOTAL] = counts[CHILD_TOTAL] + 1
+    adoption.share_branch(family, parent_id, parent_family)
+    parent_family[CHILD_TOTAL] = parent_family[CHILD_TOTAL] + 1
   end
-  if omission then descendants.tree_of(counts)[OMISSION] = omission end
-  counts[HAS_LINKS] = 1
+  if omission then descendants.tree_of(parent_family)[OMISSION] = omission end
+  parent_family[HAS_LINKS] = 1
   set_family(holder, family)
   touch(entry, holder_id)
-  set_family(parent, counts)
+  set_family(parent, parent_family)
   touch(entry, parent_id)
   return is_child
 end
 
--- The parent cannot run again, so it gives up its linked tasks and stops counting the unfinished ones.
+-- The parent cannot run again, so it releases its linked tasks and stops counting the unfinished ones.
 -- Returns the IDs of those whose branches it counted.
 function adoption.release(entry, parent_id, parent)
   local links = redis.call("ZRANGE", ADOPTED .. parent_id, 0, -1, "WITHSCORES")
@@ -135,27 +135,27 @@ function adoption.release(entry, parent_id, parent)
   load(ids)
   for i, id in ipairs(ids) do
     local state, score = tasks[id], tonumber(links[2 * i])
-    -- A younger task has only reused the ID of a removed one.
+    -- Ignore a newer task that reuses the ID of a removed one.
     if state and tonumber(state[SEQUENCE]) < math.abs(score) then
       local family = adoption.family_of(state)
       family[KEEPERS] = math.max(0, family[KEEPERS] - 1)
-      local at = position_in(family[ADOPTERS], parent_id)
+      local at = index_in(family[ADOPTERS], parent_id)
       if at then table.remove(family[ADOPTERS], at) end
-      at = family[TREE] and position_in(family[TREE][SHARED_WITH], parent_id)
+      at = family[TREE] and index_in(family[TREE][SHARED_WITH], parent_id)
       if at then
         table.remove(family[TREE][SHARED_WITH], at)
         unshared[#unshared + 1] = id
       end
       set_family(state, family)
       touch(entry, id)
-      if score > 0 and not has_ended(state) then
+      if score > 0 and not is_finished(state) then
         unfinished = unfinished + 1
         redis.call("ZREM", ADOPTED .. parent_id, id)
       end
     end
   end
-  local counts = adoption.family_of(parent)
-  counts[HAS_LINKS], counts[CHILD_TOTAL] = 0, counts[CHILD_TOTAL] - unfinished
-  set_family(parent, counts)
+  local parent_family = adoption.family_of(parent)
+  parent_family[HAS_LINKS], parent_family[CHILD_TOTAL] = 0, parent_family[CHILD_TOTAL] - unfinished
+  set_family(parent, parent_family)
   return unshared
 end

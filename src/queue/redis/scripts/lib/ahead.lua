@@ -1,5 +1,5 @@
--- A handler can report before Redis has applied the entry that assigned its attempt. The task appears soon
--- afterwards.
+-- Detects a fence that is ahead of the applied index. A handler can report before Redis has applied the entry
+-- that assigned its attempt, so its task may not exist yet.
 --- @include "applied.lua"
 position.open("-")
-local function is_ahead(fence) return tonumber(fence) > tonumber(position.index) end
+local function is_fence_unapplied(fence) return tonumber(fence) > tonumber(position.index) end

@@ -5,23 +5,23 @@
 -- invalid, with "-1 0 <previous index> <mesh>", and writes the new position last. If it fails in between, the
 -- next leader finds the marker and restores Redis.
 --- @include "keys.lua"
-local NOT_WHOLE = "-1"
+local PARTIALLY_UPDATED = "-1"
 local STATE_LAYOUT = 4 -- as in snapshot-format.ts
 local position = { index = "0", term = "0", last = "-", mesh = "-" }
 
 -- Reads the position for `owner`, which is "<mesh ID> <superseded IDs> …", or "-" for any mesh. A superseded
--- mesh's data counts as NOT_WHOLE, because its log has diverged. Returns an error reply if the keys hold
+-- mesh's data counts as PARTIALLY_UPDATED, because its log has diverged. Returns an error reply if the keys hold
 -- another mesh's data or a later release's layout.
 function position.open(owner)
   local mesh, superseded = string.match(owner, "^(%S+)(.*)$")
   local stored = redis.pcall("GET", APPLIED)
   if stored then
-    -- Another application's value counts as NOT_WHOLE.
+    -- Another application's value counts as PARTIALLY_UPDATED.
     local text = type(stored) == "string" and stored or ""
     local index, term, last, found, layout =
       string.match(text, "^(%-?%d+) ?(%d*) ?([%d-]*) ?(%S*) ?(%d*)$")
     if (tonumber(layout) or 0) > STATE_LAYOUT then return redis.error_reply("LATERLAYOUT " .. layout) end
-    position.index, position.term = index or NOT_WHOLE, term or "0"
+    position.index, position.term = index or PARTIALLY_UPDATED, term or "0"
     if last and last ~= "" then position.last = last end
     if found and found ~= "" then position.mesh = found end
   end
@@ -30,7 +30,7 @@ function position.open(owner)
     if not string.find(superseded .. " ", " " .. position.mesh .. " ", 1, true) then
       return redis.error_reply("FOREIGNMESH " .. position.mesh)
     end
-    if position.index ~= NOT_WHOLE then position.index, position.last = NOT_WHOLE, position.index end
+    if position.index ~= PARTIALLY_UPDATED then position.index, position.last = PARTIALLY_UPDATED, position.index end
   end
   position.mesh = mesh
 end

@@ -2,7 +2,7 @@
 --- @include "state.lua"
 
 -- Truncates text to `max` bytes without splitting a character.
-local function cut(text, max)
+local function truncate_utf8(text, max)
   while bit.band(string.byte(text, max + 1) or 0, 192) == 128 do max = max - 1 end
   return string.sub(text, 1, max)
 end
@@ -14,17 +14,17 @@ do
   -- Most handlers fail the same way repeatedly, so a repeated stack is stored only with its last attempt.
   local SAME_AS_NEXT = "\1"
   -- This many distinct stacks are stored in full. Older ones are truncated.
-  local WHOLE_STACKS, SHORT_STACK_BYTES = 3, 1024
+  local MAX_FULL_STACKS, SHORT_STACK_BYTES = 3, 1024
 
-  local function make_room(history, stack)
-    local next_one, whole = stack, 1
+  local function compact_stacks(history, stack)
+    local next_stack, distinct = stack, 1
     for i = #history, 1, -1 do
-      local held = history[i][STACK]
-      if held == next_one then
+      local stored = history[i][STACK]
+      if stored == next_stack then
         history[i][STACK] = SAME_AS_NEXT
-      elseif held and held ~= SAME_AS_NEXT then
-        next_one, whole = held, whole + 1
-        if whole > WHOLE_STACKS then history[i][STACK] = cut(held, SHORT_STACK_BYTES) end
+      elseif stored and stored ~= SAME_AS_NEXT then
+        next_stack, distinct = stored, distinct + 1
+        if distinct > MAX_FULL_STACKS then history[i][STACK] = truncate_utf8(stored, SHORT_STACK_BYTES) end
       end
     end
   end
@@ -33,7 +33,7 @@ do
     local history = state[HISTORY] ~= "" and cmsgpack.unpack(state[HISTORY]) or {}
     if #history >= MAX_ATTEMPTS then table.remove(history, 1) end
     if stack == "" then stack = nil end
-    if stack then make_room(history, stack) end
+    if stack then compact_stacks(history, stack) end
     history[#history + 1] = {
       state[ATTEMPTS], state[WORKER], state[FENCE], state[STARTED_AT], finished_at, outcome, message,
       index, stack,

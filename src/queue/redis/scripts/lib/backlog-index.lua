@@ -3,8 +3,9 @@
 --   BACKLOG    pending tasks:               <line> \0 <key> \0 <place>
 --   KEY_ORDER  tasks that block their key:  <queue> \0 <key> \0 <place>
 --              and, if they share the turn of their parent: <queue> \0 <key> \1 <parent ID> \0 <place>
--- A line is "<priority>:<queue>", the type and the labels, joined by \1. None of these parts contains
--- a control character. A place is the sequence, prefixed with its length, followed by the task ID.
+-- A line groups the tasks that have the same lane ("<priority>:<queue>"), type and labels. Its name is these
+-- parts joined by \1; none of them contains a control character. <key> is the concurrency key. <place> orders
+-- tasks by submission: the sequence number, prefixed with its length, followed by the task ID.
 --- @include "options.lua"
 local TYPE_TAG, LABEL_TAG, KEY_TAG = 18, 74, 362 -- protobuf tags of TaskDefinition
 local ENCODED_KEY_TAG = "\234\2"
@@ -12,7 +13,8 @@ local ENCODED_KEY_TAG = "\234\2"
 -- Whether later tasks of an ordered key must wait for this one. A transition that makes it false
 -- must call release_key.
 local function blocks_key(state)
-  return not ENDED_INDEX[state[STATUS]] and (not awaits_children(state) or family_of(state, true)[KEY_HOLD] == KEEPS_KEY)
+  return not FINISHED_INDEX[state[STATUS]]
+    and (not awaits_children(state) or family_of(state, true)[KEY_HOLD] == KEEPS_KEY)
 end
 
 local function place_of(sequence)
@@ -29,8 +31,8 @@ local function varint_at(bytes, at)
   return value, at
 end
 
--- Returns the line of a task, and its concurrency key or "". The stored definition is the only source
--- that data of every release has. Its fields are varints or length-delimited, in number order.
+-- Returns the line of a task, and its concurrency key or "". It parses the stored definition, because
+-- only that exists in the data of every release. Its fields are varints or length-delimited, in number order.
 local function line_and_key(state)
   local bytes, byte = state[DEFINITION], string.byte
   local last_tag = string.find(bytes, ENCODED_KEY_TAG, 1, true) and KEY_TAG or LABEL_TAG

@@ -7,23 +7,23 @@ local function seek(set, name, from, limit)
 end
 
 -- Returns the task ID of a member that consists of a name of this length, \0 and a place.
-local function id_in(member, length)
+local function task_id_of(member, length)
   return string.sub(member, length + 3 + string.byte(member, length + 2) - 64)
 end
 
--- Returns the ID of the oldest task that blocks the key, or nil. A parent that waits passes its turn
--- to its oldest child there; the second value is then the place of that child.
+-- Returns the ID of the oldest task that blocks the key, or nil. A waiting parent passes its turn
+-- to its oldest child with that key; the second value is then the place of that child.
 local function head_of(queue, key)
   local name = queue .. "\0" .. key
   local member = seek(KEY_ORDER, name, "", "1")[1]
-  local id, place = member and id_in(member, #name), nil
+  local id, place = member and task_id_of(member, #name), nil
   while id do
-    local below = name .. "\1" .. id
-    local state = seek(KEY_ORDER, below, "", "1")[1] and unpack_state(redis.call("GET", STATE .. id))
-    -- Only younger tasks, because older ones belong to a removed parent with the same ID.
-    local child = state and awaits_children(state) and seek(KEY_ORDER, below, place_of(state[SEQUENCE]), "1")[1]
+    local child_prefix = name .. "\1" .. id
+    local state = seek(KEY_ORDER, child_prefix, "", "1")[1] and unpack_state(redis.call("GET", STATE .. id))
+    -- Only newer tasks, because older ones belong to a removed parent with the same ID.
+    local child = state and awaits_children(state) and seek(KEY_ORDER, child_prefix, place_of(state[SEQUENCE]), "1")[1]
     if not child then break end
-    id, place = id_in(child, #below), string.sub(child, #below + 2)
+    id, place = task_id_of(child, #child_prefix), string.sub(child, #child_prefix + 2)
   end
   return id, place
 end

@@ -3,9 +3,9 @@
 -- what it has already read needs no image.
 --- @include "dump-record.lua"
 --- @include "steps.lua"
-local hold_image, keep_images, keep_data, keep_key_image
+local remember_original, save_images, save_data_image, save_key_image
 if dump then
-  local held = {} -- id -> state as stored, of tasks that need an image if they change
+  local originals = {} -- id -> state as stored, of tasks that need an image if they change
   -- Size of an image excluding its text.
   local IMAGE_OVERHEAD = 100
   -- As MAX_ARGS in working-set.lua.
@@ -21,26 +21,26 @@ if dump then
   end
 
   -- Whether the dump has already read past a task in this state.
-  local function is_passed(stage, state)
+  local function is_already_read(stage, state)
     if stage ~= dump.stage then return stage < dump.stage end
     if stage == STAGE.PENDING and state[LANE] ~= dump.lane then return is_before(state[LANE], dump.lane) end
     return tonumber(state[SEQUENCE]) <= dump.after
   end
 
   -- Remembers a loaded task's stored state, in case it changes.
-  function hold_image(id, stored, state)
-    if state[CHANGED] <= dump.index and not is_passed(STAGE_OF[state[STATUS]], state) then
-      held[id] = stored
+  function remember_original(id, stored, state)
+    if state[CHANGED] <= dump.index and not is_already_read(STAGE_OF[state[STATUS]], state) then
+      originals[id] = stored
     end
   end
 
   -- Saves the before-images of the tasks that are being written.
-  function keep_images(ids)
+  function save_images(ids)
     local list = { n = 0 }
     for _, id in ipairs(ids) do
-      local stored = held[id]
+      local stored = originals[id]
       if stored then
-        held[id] = nil
+        originals[id] = nil
         list[list.n + 1], list[list.n + 2], list.n = id, stored, list.n + 2
         dump.bytes = dump.bytes + #id + #stored + IMAGE_OVERHEAD
       end
@@ -55,12 +55,12 @@ if dump then
 
   -- Saves the data and steps of a task that is being removed, because its image may lack them. An unchanged
   -- completed task is omitted instead: the log can only remove it, and retention can remove more during one
-  -- dump than there is room for. One with variables is kept, because the dump has those, and a replay removes
-  -- them only with their task.
-  function keep_data(id, state, has_variables)
-    if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index and not has_variables then held[id] = nil end
+  -- dump than the images' size limit allows. One with variables is kept, because the dump has those, and a
+  -- replay removes them only with their task.
+  function save_data_image(id, state, has_variables)
+    if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index and not has_variables then originals[id] = nil end
     if tonumber(state[SEQUENCE]) > dump.max_sequence then return end
-    if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not held[id]) then return end
+    if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not originals[id]) then return end
     -- Store "" for no data, because a new task with the same ID might have some.
     local data = redis.call("GET", DATA .. id) or ""
     if redis.call("HSETNX", DUMP_DATA, id, data) == 1 then
@@ -71,7 +71,7 @@ if dump then
   end
 
   -- Saves the value of an idempotency key that is about to change.
-  function keep_key_image(key)
+  function save_key_image(key)
     if dump.stage ~= STAGE.KEYS then return end
     local value = redis.call("GET", IDEMPOTENT .. key) or ""
     if redis.call("HSETNX", DUMP_KEYS, key, value) == 1 then

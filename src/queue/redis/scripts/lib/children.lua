@@ -1,6 +1,6 @@
--- A parent counts its children, and holds them for as long as it can run again: until it has completed
--- or is removed. A completed parent holds them for as long as its own branch is counted. Settle then
--- releases them in bounded steps.
+-- A parent counts its children, and holds them (exempts them from retention) while it can run again: until it
+-- has completed or is removed. A completed parent holds them while its own branch is counted (see
+-- descendants.lua). The Settle command then releases them in batches of limited size.
 -- family.lua includes this file and provides the table `children`.
 
 -- Whether a new child waits for a task other than its siblings.
@@ -15,7 +15,8 @@ function children.waits_outside(state, parent)
   end
 end
 
--- A descendant may have to wait for an unrelated task, so ancestors that kept their keys could deadlock.
+-- Makes a task's ancestors release their ordered keys while they wait. A descendant may have to wait for an
+-- unrelated task, so ancestors that kept their keys could deadlock.
 function children.yield_keys(entry, family)
   while family[PARENT_SEQUENCE] ~= "" do
     local id = family[PARENT]
@@ -31,8 +32,8 @@ function children.yield_keys(entry, family)
   end
 end
 
--- Adds a new task to its parent. A completed parent may be missing in a replay, so it counts no more.
--- Returns whether the task is late, and whether it must be cancelled.
+-- Adds a new task to its parent. A completed parent may be missing in a replay, so it counts no new children.
+-- Returns whether the task is late (its parent was not running), and whether it must be cancelled.
 function children.join(entry, state)
   local family = family_of(state)
   if not family or family[PARENT] == "" then return end
@@ -45,32 +46,36 @@ function children.join(entry, state)
     return is_late
   end
   family[PARENT_SEQUENCE], family[HELD_BY_PARENT] = parent[SEQUENCE], 1
-  local counts = family_of(parent, true)
-  if is_parent_ordered and counts[CHILD_TOTAL] == 0 then counts[KEY_HOLD] = KEEPS_KEY end
-  if counts[KEY_HOLD] == KEEPS_KEY and order_prefix(state) == order_prefix(parent) then family[SHARES_TURN] = 1 end
-  if is_late and counts[CLOSED_BY] ~= 0 then family[CLOSED_BY], family[BY_ANCESTOR] = counts[CLOSED_BY], 1 end
+  local parent_family = family_of(parent, true)
+  if is_parent_ordered and parent_family[CHILD_TOTAL] == 0 then parent_family[KEY_HOLD] = KEEPS_KEY end
+  if parent_family[KEY_HOLD] == KEEPS_KEY and order_prefix(state) == order_prefix(parent) then
+    family[SHARES_TURN] = 1
+  end
+  if is_late and parent_family[CLOSED_BY] ~= 0 then
+    family[CLOSED_BY], family[BY_ANCESTOR] = parent_family[CLOSED_BY], 1
+  end
   if joins_ancestors then
     descendants.tree_of(family)[IS_BRANCH] = 1
-    descendants.add_branch(counts, OWNED)
+    descendants.add_branch(parent_family, OWNED)
   end
   set_family(state, family)
-  counts[CHILD_TOTAL] = counts[CHILD_TOTAL] + 1
-  set_family(parent, counts)
+  parent_family[CHILD_TOTAL] = parent_family[CHILD_TOTAL] + 1
+  set_family(parent, parent_family)
   parent.has_new_children = true -- they enter the index at the next flush
   touch(entry, family[PARENT])
-  if has_ended(parent) then descendants.update(entry, family[PARENT]) end
+  if is_finished(parent) then descendants.update(entry, family[PARENT]) end
   if (is_ordered and family[SHARES_TURN] == 0) or (family[IS_HOLDING] == 1 and children.waits_outside(state, parent)) then
     children.yield_keys(entry, family)
   end
   return is_late, family[BY_ANCESTOR] == 1
 end
 
--- Returns the existing task that a child submission stands for, if any, and adopts the holder of its
+-- Returns the existing task that a child submission resolves to, if any, and adopts the holder of its
 -- unique key.
 function children.adopt(entry, parent_id, id, sequence, unique, scope)
   local linked = adoption.linked(parent_id, id)
   if linked then return linked end
-  local holder = holder_of(unique)
+  local holder = unique_key_holder(unique)
   if holder and adoption.link(entry, parent_id, id, sequence, holder, scope) then
     children.yield_keys(entry, { [PARENT] = parent_id, [PARENT_SEQUENCE] = tasks[parent_id][SEQUENCE] })
   end
@@ -89,15 +94,16 @@ function children.count(entry, family, status, delta)
   if tasks[id] and tasks[id][SEQUENCE] == family[PARENT_SEQUENCE] then children.count_in(entry, id, status, delta) end
 end
 
+-- Updates the child counts of one parent or adopter.
 function children.count_in(entry, id, status, delta)
   local parent = tasks[id]
-  local counts = parent and family_of(parent)
-  if not counts then return end
+  local parent_family = parent and family_of(parent)
+  if not parent_family then return end
   local slot = status == COMPLETED and CHILD_COMPLETED or status == DEAD and CHILD_DEAD or CHILD_CANCELLED
-  counts[slot] = math.max(0, counts[slot] + delta)
-  set_family(parent, counts)
+  parent_family[slot] = math.max(0, parent_family[slot] + delta)
+  set_family(parent, parent_family)
   local has_open = awaits_descendants(parent) and has_open_descendants or has_open_children
-  if not awaits_children(parent) or has_open(counts) then return touch(entry, id) end
+  if not awaits_children(parent) or has_open(parent_family) then return touch(entry, id) end
   resume(entry, id)
 end
 
@@ -117,6 +123,7 @@ function children.release_unless_held(entry, id)
   if not holds_children(tasks[id]) then children.release(entry, id) end
 end
 
+-- Queues a task's children for the Settle command to release.
 function children.release(entry, id)
   local state = tasks[id]
   local family = family_of(state)

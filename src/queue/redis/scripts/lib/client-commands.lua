@@ -1,33 +1,35 @@
 -- The commands that clients request: Cancel, Retry, Edit and Drop, and Operate, which makes them idempotent.
 
--- Cancel: a task that has not ended is cancelled. Reports for each: id, status that it had (0: no
--- such task). Returns the ids of those that were cancelled.
--- command: kind, items (id), the task that is being cancelled with its descendants (optional),
---          or "" if each is: then a task joins the cancellation that has closed its parent, if any
-local function close_family(entry, id, state, root)
+-- Records that a cancellation of `root` and its descendants has reached this task. If `root` is "", the task
+-- joins its parent's cancellation, if any, and is otherwise the root itself.
+local function mark_cancellation_root(entry, id, state, root)
   local family = family_of(state, true)
   if family[CLOSED_BY] ~= 0 then return end
   if root == "" then
     local parent = holding_parent(family)
-    local above = parent and family_of(parent, true)[CLOSED_BY] or 0
-    root = above ~= 0 and above or id
+    local parent_root = parent and family_of(parent, true)[CLOSED_BY] or 0
+    root = parent_root ~= 0 and parent_root or id
   end
-  family[CLOSED_BY], family[BY_ANCESTOR] = root, (id == root or has_ended(state)) and 0 or 1
+  family[CLOSED_BY], family[BY_ANCESTOR] = root, (id == root or is_finished(state)) and 0 or 1
   set_family(state, family)
   touch(entry, id)
 end
 
+-- Cancel: cancels unfinished tasks. Reports for each: id, previous status (0: no such task). Returns the IDs
+-- of the cancelled tasks.
+-- command: kind, items (id), the task that is being cancelled with its descendants, or "" if each item is
+--          (optional)
 local function cancel(entry, command)
   local changed = {}
   for _, id in ipairs(command[2]) do
     local state = tasks[id]
     local status = state and state[STATUS] or 0
-    if command[3] and state and status ~= COMPLETED then close_family(entry, id, state, command[3]) end
+    if command[3] and state and status ~= COMPLETED then mark_cancellation_root(entry, id, state, command[3]) end
     if status == SCHEDULED or status == PENDING or status == RUNNING then
       if status == RUNNING then record_attempt(state, entry[2], ATTEMPT_CANCELLED, "", entry[1]) end
       state[STATUS], state[FINISHED_AT] = CANCELLED, entry[2]
-      change(entry, id)
-      ended(entry, id, state)
+      mark_changed(entry, id)
+      on_finished(entry, id, state)
       changed[#changed + 1] = id
     end
     report(entry, OUTCOME.CANCELLED, { id, status })
@@ -37,14 +39,10 @@ end
 
 transitions[5], strides[5] = cancel, 1
 
--- Retry: a dead or cancelled task returns to its old place with no attempts and no deadline. It is
--- left alone if an unfinished task has its unique or debounce key. Reports for each: id, previous status (0: no
--- such task), new state or "". Returns the ids of the retried tasks.
--- command: kind, items (id), {whether cancelled ones are left alone, whether they wait for dependencies,
---          whether descendants keep their delay, the first sequence that the leader has not read, or false}
-local function lift_options(id, state)
+-- Clears a retried task's deadline and waits, and reacquires its unique or debounce key.
+local function reset_options(id, state)
   local options = options_of(state)
-  unlist_options(id, options)
+  remove_from_wait_indexes(id, options)
   redis.call("ZREM", SETTLING, id) -- remaining dependents now wait for it to finish again
   options[DEADLINE], options[WAITS] = 0, {}
   set_options(state, options)
@@ -58,7 +56,7 @@ local function key_holder(state)
   if state[OPTIONS] == "" then return nil end
   local options = options_of(state)
   if options[DEBOUNCE] then return edits.newest_of(options[DEBOUNCE][1]) end
-  return holder_of(options[UNIQUE_KEY])
+  return unique_key_holder(options[UNIQUE_KEY])
 end
 
 local function rejoin_family(entry, id, state)
@@ -72,54 +70,61 @@ local function rejoin_family(entry, id, state)
 end
 
 -- A task that needs its dependencies to complete also waits for failed ones, which may be retried next.
-local function wait_again(entry, id, state)
+local function wait_for_dependencies(entry, id, state)
   local ids, cancels = dependencies_of(state)
   if #ids == 0 then return end
   local family, waits = family_of(state, true), {}
   family[IS_HOLDING] = 1
   set_family(state, family)
   for _, awaited in ipairs(hold_dependencies(entry, state, ids, 1, 0)) do
-    local is_open = not has_ended(tasks[awaited])
+    local is_open = not is_finished(tasks[awaited])
     if is_open then mark_awaited(entry, awaited) end
     if is_open or (cancels == 1 and tasks[awaited][STATUS] ~= COMPLETED) then waits[#waits + 1] = awaited end
   end
   local options = options_of(state)
-  options[CANCELS], options[WAITS] = cancels, waits
+  options[CANCEL_ON_FAILURE], options[WAITS] = cancels, waits
   set_options(state, options)
-  list_options(id, state, options) -- flush does not if the same batch ended the task
+  add_to_wait_indexes(id, state, options) -- flush does not if the same batch ended the task
   if #waits > 0 then state[STATUS] = SCHEDULED end
 end
 
 -- Adds the children that were cancelled on arrival after the leader had looked for descendants.
-local function with_late_children(named, from)
+local function with_late_children(requested_ids, from)
   flush()
-  local ids = { unpack(named) }
+  local ids = { unpack(requested_ids) }
   for _, id in ipairs(ids) do
     local family = tasks[id] and family_of(tasks[id])
     if family and family[CLOSED_BY] ~= 0 and family[CHILD_TOTAL] > 0 then
       local late = redis.call("ZRANGEBYSCORE", CHILDREN_OF .. id, from, "+inf")
       load(late)
       for _, child in ipairs(late) do
-        local its = family_of(tasks[child])
-        if its[BY_ANCESTOR] == 1 and its[PARENT_SEQUENCE] == tasks[id][SEQUENCE] then ids[#ids + 1] = child end
+        local child_family = family_of(tasks[child])
+        if child_family[BY_ANCESTOR] == 1 and child_family[PARENT_SEQUENCE] == tasks[id][SEQUENCE] then
+          ids[#ids + 1] = child
+        end
       end
     end
   end
   return ids
 end
 
+-- Retry: returns dead or cancelled tasks to their original queue position, with no attempts and no deadline.
+-- It skips a task if an unfinished one has its unique or debounce key. Reports for each: id, previous status
+-- (0: no such task), new state or "". Returns the IDs of the retried tasks.
+-- command: kind, items (id), {whether to skip cancelled tasks, whether to wait for dependencies,
+--          whether descendants keep their delay, the first sequence that the leader has not read, or false}
 local function retry(entry, command)
   local only_dead, awaits_dependencies, keeps_delays, unread_from = unpack(command[3])
   local ids = unread_from and with_late_children(command[2], unread_from) or command[2]
-  local changed, before, is_retried = {}, {}, {}
+  local changed, previous_status, is_retried = {}, {}, {}
   for i, id in ipairs(ids) do
     local state = tasks[id]
-    before[i] = state and state[STATUS] or 0
-    local is_ended = before[i] == DEAD or (before[i] == CANCELLED and not only_dead)
-    if is_ended and not key_holder(state) then
+    previous_status[i] = state and state[STATUS] or 0
+    local is_retryable = previous_status[i] == DEAD or (previous_status[i] == CANCELLED and not only_dead)
+    if is_retryable and not key_holder(state) then
       local keeps_delay = (keeps_delays or i > #command[2]) and state[RUN_AT] > entry[2] and state[HISTORY] == ""
         and family_of(state, true)[BY_ANCESTOR] == 1
-      if state[OPTIONS] ~= "" then lift_options(id, state) end
+      if state[OPTIONS] ~= "" then reset_options(id, state) end
       rejoin_family(entry, id, state)
       state[STATUS], state[ATTEMPTS], state[ERROR] = keeps_delay and SCHEDULED or PENDING, 0, ""
       state[LOSSES], state[LAPSES] = 0, 0
@@ -131,11 +136,11 @@ local function retry(entry, command)
   -- A second pass, so that the order of the ids does not matter.
   for i, id in ipairs(ids) do
     if is_retried[i] then
-      if awaits_dependencies then wait_again(entry, id, tasks[id]) end
+      if awaits_dependencies then wait_for_dependencies(entry, id, tasks[id]) end
       descendants.update(entry, id)
-      change(entry, id)
+      mark_changed(entry, id)
     end
-    report(entry, OUTCOME.RETRIED, { id, before[i], is_retried[i] and pack_state(tasks[id]) or "" })
+    report(entry, OUTCOME.RETRIED, { id, previous_status[i], is_retried[i] and pack_state(tasks[id]) or "" })
   end
   return changed
 end
@@ -155,29 +160,25 @@ end
 -- tasks.
 -- command: kind, items (id), whether completed and cancelled tasks are removed too (optional)
 local function drop(entry, command)
-  local dead, seen = {}, {}
+  local removed, seen = {}, {}
   for _, id in ipairs(command[2]) do
     local state = tasks[id]
-    local is_selected = state and (state[STATUS] == DEAD or (command[3] and has_ended(state)))
+    local is_selected = state and (state[STATUS] == DEAD or (command[3] and is_finished(state)))
     if is_selected and not is_awaited(state) and not is_held(state) and not seen[id] then
       seen[id] = true
       if state[STATUS] ~= COMPLETED then release_relatives(entry, id, state) end
-      dead[#dead + 1] = id
+      removed[#removed + 1] = id
     end
   end
-  if #dead > 0 then remove_tasks(dead) end
-  return dead
+  if #removed > 0 then remove_tasks(removed) end
+  return removed
 end
 
 transitions[30], strides[30] = drop, 1
 
--- Operate: a client operation. It takes effect only if it is new and has not expired. Its outcome is stored
--- until it expires, so a repeated call gets the same response. A repeat with a later expiry extends that time.
--- operation-table.ts implements the same rules for the nodes.
--- command: kind, items (id), kind of the command, key of the operation, expiry, the command's other values
--- Stores: {{changed id, …}, previous status of the first task (0: no such task), its new state if it is the
---         only task and was changed, or "", the task that holds its key, or ""}
-local function answer_of(ids, changed, status)
+-- The stored outcome of an operation: {{changed id, …}, previous status of the first task (0: no such task),
+-- its new state if it is the only task and was changed, or "", the task that holds its key, or ""}
+local function outcome_of(ids, changed, status)
   local id = ids[1]
   local state = #ids == 1 and tasks[id]
   if not state then return { changed, status, "", "" } end
@@ -185,21 +186,25 @@ local function answer_of(ids, changed, status)
   return { changed, status, "", key_holder(state) or "" }
 end
 
+-- Operate: a client operation. It takes effect only if it is new and has not expired. Its outcome is stored
+-- until it expires, so a repeated call gets the same response. A repeat with a later expiry extends that time.
+-- operation-table.ts implements the same rules for the nodes.
+-- command: kind, items (id), kind of the command, key of the operation, expiry, the command's other values
 local function operate(entry, command)
-  local ids, key, expires, at_ms = command[2], command[4], command[5], entry[2]
-  local held = redis.call("GET", IDEMPOTENT .. key)
-  if held then
-    local until_ms, answer = cmsgpack.unpack(held)
+  local ids, key, expires_at_ms, at_ms = command[2], command[4], command[5], entry[2]
+  local stored = redis.call("GET", IDEMPOTENT .. key)
+  if stored then
+    local until_ms, outcome = cmsgpack.unpack(stored)
     if until_ms > at_ms then
-      if expires > until_ms then keep_key(key, answer, at_ms, expires) end
+      if expires_at_ms > until_ms then store_key(key, outcome, at_ms, expires_at_ms) end
       return
     end
   end
-  if expires <= at_ms then return end
+  if expires_at_ms <= at_ms then return end
   local first = ids[1] and tasks[ids[1]]
   local status = first and first[STATUS] or 0
   local changed = transitions[command[3]](entry, { command[3], ids, command[6] })
-  keep_key(key, cmsgpack.pack(answer_of(ids, changed, status)), at_ms, expires)
+  store_key(key, cmsgpack.pack(outcome_of(ids, changed, status)), at_ms, expires_at_ms)
 end
 
 transitions[60], strides[60] = operate, 1

@@ -8,54 +8,54 @@ local function queue_of(lane)
   return string.match(lane, ":(.*)$")
 end
 
-local tally, write_counts
+local count_transition, write_counts
 do
   -- Lane -> status -> change, for all tasks and for those that a running audit has counted.
   local tallies, audit_tallies = {}, {}
   -- The sequence that the audit has reached, or nil if none is running. See counting-next.lua.
-  local counted_to = tonumber(redis.call("HGET", COUNTING, "after"))
+  local audited_sequence = tonumber(redis.call("HGET", COUNTING, "after"))
 
-  local function add_change(changes, lane, before, now)
-    local of_lane = changes[lane]
-    if not of_lane then
-      of_lane = {}
-      changes[lane] = of_lane
+  local function add_change(changes, lane, before, after)
+    local lane_deltas = changes[lane]
+    if not lane_deltas then
+      lane_deltas = {}
+      changes[lane] = lane_deltas
     end
-    if HAS_COUNT[before] then of_lane[before] = (of_lane[before] or 0) - 1 end
-    if HAS_COUNT[now] then of_lane[now] = (of_lane[now] or 0) + 1 end
+    if HAS_COUNT[before] then lane_deltas[before] = (lane_deltas[before] or 0) - 1 end
+    if HAS_COUNT[after] then lane_deltas[after] = (lane_deltas[after] or 0) + 1 end
   end
 
-  -- Counts a status change. `before` or `now` is nil if the task does not exist.
-  function tally(state, before, now)
-    if not (HAS_COUNT[before] or HAS_COUNT[now]) then return end
-    add_change(tallies, state[LANE], before, now)
-    if counted_to and tonumber(state[SEQUENCE]) <= counted_to then
-      add_change(audit_tallies, state[LANE], before, now)
+  -- Counts a status change. `before` or `after` is nil if the task does not exist.
+  function count_transition(state, before, after)
+    if not (HAS_COUNT[before] or HAS_COUNT[after]) then return end
+    add_change(tallies, state[LANE], before, after)
+    if audited_sequence and tonumber(state[SEQUENCE]) <= audited_sequence then
+      add_change(audit_tallies, state[LANE], before, after)
     end
   end
 
   -- Counts use a sorted set, whose encoding depends only on its content. A hash would depend on insertion
   -- order.
   function write_counts()
-    for lane, of_lane in pairs(tallies) do
+    for lane, lane_deltas in pairs(tallies) do
       local key = COUNTS .. queue_of(lane)
-      for status, change in pairs(of_lane) do
-        if change ~= 0 and tonumber(redis.call("ZINCRBY", key, change, status)) == 0 then
+      for status, delta in pairs(lane_deltas) do
+        if delta ~= 0 and tonumber(redis.call("ZINCRBY", key, delta, status)) == 0 then
           redis.call("ZREM", key, status)
         end
       end
     end
-    for lane, of_lane in pairs(audit_tallies) do
-      for status, change in pairs(of_lane) do
-        redis.call("HINCRBY", COUNTED, status .. ":" .. queue_of(lane), change)
+    for lane, lane_deltas in pairs(audit_tallies) do
+      for status, delta in pairs(lane_deltas) do
+        redis.call("HINCRBY", COUNTED, status .. ":" .. queue_of(lane), delta)
       end
     end
     tallies, audit_tallies = {}, {}
     -- An audit of an older release has a TTL instead of a deadline.
-    local deadline_ms = counted_to and tonumber(redis.call("HGET", COUNTING, "deadline_ms"))
+    local deadline_ms = audited_sequence and tonumber(redis.call("HGET", COUNTING, "deadline_ms"))
     if deadline_ms and deadline_ms <= clock_ms() then
       redis.call("UNLINK", COUNTING, COUNTED)
-      counted_to = nil
+      audited_sequence = nil
     end
   end
 end

@@ -6,7 +6,8 @@
 --- @include "family.lua"
 local AFTER_TAG, POLICY_TAG, POLICY_RUN = 258, 264, 2 -- protobuf tags of TaskDefinition
 
--- Returns the task's `after`, and its value for CANCELS. Options lose both once it has stopped waiting.
+-- Returns the IDs in the task's `after` field, and its CANCEL_ON_FAILURE value. It parses the definition,
+-- because the options no longer contain them once the task has stopped waiting.
 local function dependencies_of(state)
   local bytes, at, ids = state[DEFINITION], 1, {}
   while at < #bytes do
@@ -20,19 +21,19 @@ local function dependencies_of(state)
   return ids, 1
 end
 
--- Holds (+1) or releases (-1) the dependencies of a task, and returns those that exist. `delta` changes
--- their HOLDERS, and `kept` their KEEPERS.
-local function hold_dependencies(entry, state, ids, delta, kept)
+-- Holds (+1) or releases (-1) the dependencies of a task, and returns those that exist. The deltas are added
+-- to their HOLDERS and KEEPERS.
+local function hold_dependencies(entry, state, ids, holders_delta, keepers_delta)
   local sequence, existing = tonumber(state[SEQUENCE]), {}
   load(ids)
   for _, id in ipairs(ids) do
-    local other = tasks[id]
-    -- A younger task has only reused the ID of a removed dependency.
-    if other and tonumber(other[SEQUENCE]) < sequence then
-      local family = family_of(other, true)
-      family[HOLDERS] = math.max(0, family[HOLDERS] + delta)
-      family[KEEPERS] = math.max(0, family[KEEPERS] + kept)
-      set_family(other, family)
+    local dependency = tasks[id]
+    -- Ignore a newer task that reuses the ID of a removed dependency.
+    if dependency and tonumber(dependency[SEQUENCE]) < sequence then
+      local family = family_of(dependency, true)
+      family[HOLDERS] = math.max(0, family[HOLDERS] + holders_delta)
+      family[KEEPERS] = math.max(0, family[KEEPERS] + keepers_delta)
+      set_family(dependency, family)
       touch(entry, id)
       existing[#existing + 1] = id
     end
@@ -48,17 +49,17 @@ local function mark_awaited(entry, id)
   touch(entry, id)
 end
 
--- Call it for each task that finishes.
-local function ended(entry, id, state)
+-- Updates a task's ordered key, relatives and dependents. Call it for each task that finishes.
+local function on_finished(entry, id, state)
   release_key(entry, state)
   if state[OPTIONS] == "" then return end
   local family = family_of(state)
   if family then
     if family[IS_HOLDING] == 1 then
-      local kept = state[STATUS] == COMPLETED and family[IS_KEEPING] or 0
-      family[IS_HOLDING], family[IS_KEEPING] = 0, family[IS_KEEPING] - kept
+      local was_keeping = state[STATUS] == COMPLETED and family[IS_KEEPING] or 0
+      family[IS_HOLDING], family[IS_KEEPING] = 0, family[IS_KEEPING] - was_keeping
       set_family(state, family)
-      hold_dependencies(entry, state, (dependencies_of(state)), -1, -kept)
+      hold_dependencies(entry, state, (dependencies_of(state)), -1, -was_keeping)
     end
     children.count(entry, family, state[STATUS], 1)
     if family[TREE] then descendants.update(entry, id) end
@@ -74,8 +75,8 @@ local function cancel_dependent(entry, id, awaited)
   local message, name = "the task " .. awaited .. ", which it waited for, did not complete", "DependencyFailed"
   state[STATUS], state[FINISHED_AT] = CANCELLED, entry[2]
   state[ERROR] = "\10" .. string.char(#message) .. message .. "\18" .. string.char(#name) .. name -- a TaskError
-  change(entry, id)
-  ended(entry, id, state)
+  mark_changed(entry, id)
+  on_finished(entry, id, state)
 end
 
 -- A task with no remaining dependencies becomes pending, or stays scheduled until its start time.
@@ -83,8 +84,8 @@ local function make_ready(entry, id)
   local state = tasks[id]
   if state[RUN_AT] > entry[2] then return touch(entry, id) end
   state[STATUS] = PENDING
-  change(entry, id)
-  report(entry, OUTCOME.PROMOTED, id) -- the leader does not know it yet
+  mark_changed(entry, id)
+  report(entry, OUTCOME.PROMOTED, id) -- the leader has not loaded it yet
 end
 
 -- Makes a new task wait for its unfinished dependencies. An unknown ID belongs to a task that finished and was
@@ -99,11 +100,11 @@ local function begin_waiting(entry, id)
     load(options[WAITS])
   end
   for _, awaited in ipairs(options[WAITS]) do
-    local other = tasks[awaited]
-    if other and not has_ended(other) then
+    local dependency = tasks[awaited]
+    if dependency and not is_finished(dependency) then
       waits[#waits + 1] = awaited
       mark_awaited(entry, awaited)
-    elseif options[CANCELS] == 1 and not (other and other[STATUS] == COMPLETED) then
+    elseif options[CANCEL_ON_FAILURE] == 1 and not (dependency and dependency[STATUS] == COMPLETED) then
       failed = failed or awaited
     end
   end
@@ -111,6 +112,6 @@ local function begin_waiting(entry, id)
   set_options(state, options)
   state[STATUS] = SCHEDULED
   if failed then return cancel_dependent(entry, id, failed) end
-  change(entry, id)
+  mark_changed(entry, id)
   if #waits == 0 then make_ready(entry, id) end
 end

@@ -17,12 +17,12 @@ function descendants.tree_of(family)
   return family[TREE]
 end
 
--- Replaces a branch's report `before` by `now` in a sum. Either is nil for no branch, and 0 for an open one.
-function descendants.replace(sum, before, now)
+-- Replaces a branch's counts `before` with `after` in a sum. Either is nil for no branch, and 0 for an open one.
+function descendants.replace(sum, before, after)
   if sum == 0 then sum = { 0, 0, 0, 0 } end
   if before == 0 then before = { 1 } end
-  if now == 0 then now = { 1 } end
-  for at = 1, 4 do sum[at] = sum[at] - (before and before[at] or 0) + (now and now[at] or 0) end
+  if after == 0 then after = { 1 } end
+  for at = 1, 4 do sum[at] = sum[at] - (before and before[at] or 0) + (after and after[at] or 0) end
   return sum
 end
 
@@ -32,11 +32,11 @@ function descendants.add_branch(parent_family, slot)
   tree[slot], tree[BRANCHES] = descendants.replace(tree[slot], nil, 0), tree[BRANCHES] + 1
 end
 
--- Passes the changed report of a branch to a task that counts it. The last one wakes that task.
-function descendants.deliver(entry, id, slot, before, now)
+-- Passes a branch's new counts to a task that counts it. Wakes that task if it waits and no branch is open.
+function descendants.deliver(entry, id, slot, before, after)
   local state = tasks[id]
   local family = family_of(state)
-  family[TREE][slot] = descendants.replace(family[TREE][slot], before, now)
+  family[TREE][slot] = descendants.replace(family[TREE][slot], before, after)
   set_family(state, family)
   if not awaits_descendants(state) or has_open_descendants(family) then return touch(entry, id) end
   resume(entry, id)
@@ -50,33 +50,33 @@ function descendants.update(entry, id, budget)
     local family = family_of(state)
     local tree = family and family[TREE]
     if not tree then return budget end
-    local before, now = tree[REPORT], 0
-    if has_ended(state) and not is_open_sum(tree[OWNED]) then
+    local before, after = tree[REPORT], 0
+    if is_finished(state) and not is_open_sum(tree[OWNED]) then
       local status = state[STATUS]
-      now = descendants.replace({ 1, status == COMPLETED and 1 or 0, status == DEAD and 1 or 0,
+      after = descendants.replace({ 1, status == COMPLETED and 1 or 0, status == DEAD and 1 or 0,
         status == CANCELLED and 1 or 0 }, nil, tree[OWNED] ~= 0 and tree[OWNED] or nil)
     end
-    if before == 0 and now == 0 and tree[IS_STALE] == 0 then return budget end
+    if before == 0 and after == 0 and tree[IS_STALE] == 0 then return budget end
     if tree[IS_STALE] == 1 then redis.call("ZREM", STALE_BRANCHES, id) end
-    if budget > 0 then tree[REPORT], tree[IS_STALE] = now, 0 else tree[IS_STALE] = 1 end
+    if budget > 0 then tree[REPORT], tree[IS_STALE] = after, 0 else tree[IS_STALE] = 1 end
     set_family(state, family)
     touch(entry, id)
     if tree[IS_STALE] == 1 then
-      list_stale_branch(id, tree)
+      index_stale_branch(id, tree)
       report(entry, OUTCOME.SETTLING, id)
       return budget
     end
     budget = budget - 1 - #tree[SHARED_WITH]
     load(tree[SHARED_WITH])
-    for _, adopter in ipairs(tree[SHARED_WITH]) do descendants.deliver(entry, adopter, SHARED, before, now) end
+    for _, adopter in ipairs(tree[SHARED_WITH]) do descendants.deliver(entry, adopter, SHARED, before, after) end
     if tree[IS_BRANCH] == 0 or not holding_parent(family) then return budget end
     id = family[PARENT]
-    descendants.deliver(entry, id, OWNED, before, now)
-    if not has_ended(tasks[id]) then return budget end
+    descendants.deliver(entry, id, OWNED, before, after)
+    if not is_finished(tasks[id]) then return budget end
   end
 end
 
--- Continues the updates that were cut short.
+-- Continues the updates that exceeded their budget.
 function descendants.settle(entry, budget)
   while true do
     local id = redis.call("ZRANGE", STALE_BRANCHES, 0, 0)[1]

@@ -47,7 +47,7 @@ local function open_dump()
   end
 end
 
--- Saves the dump's counters. Ends the dump if its owner is gone or it needs too much memory.
+-- Saves the dump's counters. Ends the dump if its lease has expired or it needs too much memory.
 local function close_dump()
   if not dump then return end
   if dump.deadline_ms and dump.deadline_ms <= clock_ms() then return drop_dump() end

@@ -6,35 +6,35 @@
 --- @include "kept-keys.lua"
 local DATA_TAG, PRIORITY_TAG, EDITED_TAG = 26, 40, 392 -- protobuf tags of TaskDefinition
 -- A merged submission has no task of its own, so its ID is kept for as long as clients resend it.
-local MERGED_PREFIX, MERGED_KEPT_MS = "\2", 120000
+local MERGED_PREFIX, MERGED_RETENTION_MS = "\2", 120000
 local WAKE_EVENT = "^taskmesh:wake:"
 
 local edits = {}
 setmetatable(edits, { __index = function(_, name)
   -- Returns a field's start and the position after it. If it is absent, both are its insertion point.
-  local function span_of(bytes, tag)
+  local function field_span(bytes, tag)
     local at = 1
     while at <= #bytes do
-      local start, found, value = at
-      found, at = varint_at(bytes, at)
-      if found > tag then return start, start end
+      local start, field_tag, value = at
+      field_tag, at = varint_at(bytes, at)
+      if field_tag > tag then return start, start end
       value, at = varint_at(bytes, at)
-      if found % 8 == 2 then at = at + value end
-      if found == tag then return start, at end
+      if field_tag % 8 == 2 then at = at + value end
+      if field_tag == tag then return start, at end
     end
     return at, at
   end
 
   local function copy_field(state, source, tag)
-    local from, to = span_of(source, tag)
-    local start, rest = span_of(state[DEFINITION], tag)
+    local from, to = field_span(source, tag)
+    local start, rest = field_span(state[DEFINITION], tag)
     state[DEFINITION] = string.sub(state[DEFINITION], 1, start - 1) .. string.sub(source, from, to - 1)
       .. string.sub(state[DEFINITION], rest)
   end
 
   -- `position` is that of large data among the payload arguments, or 0 if `source` contains the data.
   local function replace_data(entry, id, source, position)
-    if dump then keep_data(id, tasks[id]) end
+    if dump then save_data_image(id, tasks[id]) end
     copy_field(tasks[id], source, DATA_TAG)
     if position > 0 then redis.call("SET", DATA .. id, ARGV[6 + position]) else redis.call("DEL", DATA .. id) end
     touch(entry, id)
@@ -44,9 +44,9 @@ setmetatable(edits, { __index = function(_, name)
     local state = tasks[id]
     local is_due = run_at <= entry[2] and not is_waiting(state)
     local status = is_due and PENDING or SCHEDULED
-    local is_same = state[STATUS] == status
+    local is_same_status = state[STATUS] == status
     state[STATUS], state[RUN_AT] = status, run_at
-    if is_same then touch(entry, id) else change(entry, id) end
+    if is_same_status then touch(entry, id) else mark_changed(entry, id) end
     if run_at > entry[2] then report(entry, OUTCOME.WAKE_TIMES, run_at) end
   end
 
@@ -60,7 +60,7 @@ setmetatable(edits, { __index = function(_, name)
     touch(entry, id)
   end
 
-  -- Whether a suspended task waits for anything but the end of a snooze.
+  -- Whether a suspended task waits for anything other than the end of a snooze.
   local function has_waits(suspension)
     if suspension[FOR_CHILDREN] ~= 0 or #suspension[FOR_SLEEPS] > 0 then return true end
     for _, event in ipairs(suspension[FOR_EVENTS]) do
@@ -69,11 +69,11 @@ setmetatable(edits, { __index = function(_, name)
     return suspension[IS_TIMED] == 0
   end
 
-  -- Returns whether the task was changed. The leader has taken the task out of its memory, and is told
+  -- Returns whether the task was changed. The leader has evicted the task from memory, and is notified
   -- if it is pending afterwards.
   function edits.edit(entry, id, source, has_data, position, priority, run_at)
     local state = tasks[id]
-    if not state or state[STATUS] == RUNNING or has_ended(state) then return false end
+    if not state or state[STATUS] == RUNNING or is_finished(state) then return false end
     if run_at >= 0 and state.suspension and has_waits(state.suspension) then return false end
     if has_data then replace_data(entry, id, source, position) end
     if priority >= 0 then
@@ -92,7 +92,7 @@ setmetatable(edits, { __index = function(_, name)
     load(ids)
     for i = #ids, 1, -1 do
       local id = ids[i]
-      if tasks[id] and not has_ended(tasks[id]) then return id end
+      if tasks[id] and not is_finished(tasks[id]) then return id end
     end
   end
 
@@ -106,7 +106,7 @@ setmetatable(edits, { __index = function(_, name)
     local newest = edits.newest_of(key)
     local state = newest and tasks[newest]
     if not state or state[FENCE] ~= 0 then
-      options[CANCELS], options[WAITS] = 0, { newest }
+      options[CANCEL_ON_FAILURE], options[WAITS] = 0, { newest }
       redis.call("ZADD", DEBOUNCING .. key, sequence, id)
       return nil, cmsgpack.pack(options)
     end
@@ -116,7 +116,7 @@ setmetatable(edits, { __index = function(_, name)
       reschedule(entry, newest, latest > 0 and math.min(run_at, latest) or run_at)
       if state[STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, newest) end
     end
-    keep_key(MERGED_PREFIX .. id, newest, at_ms, at_ms + MERGED_KEPT_MS)
+    store_key(MERGED_PREFIX .. id, newest, at_ms, at_ms + MERGED_RETENTION_MS)
     return newest
   end
 

@@ -5,33 +5,31 @@
 -- status, …}: runs of changes that differ only in the task.
 --   previous  index of the previous entry that changed a task, so that a reader can detect a gap
 --   last      whether these are the last changes of the entry
--- Field "a" is present if the changes ended attempts (see with_end). The record's ID is <log index>-<position
+-- Field "a" is present if the changes ended attempts (see add_ended_attempt). The record's ID is <log index>-<position
 -- of its first change in the entry>. The same log produces the same records.
 --- @include "attempt-history.lua"
 
--- Attempts that ended without completing their task are listed as {outcome, error, {change, attempt, …},
+-- Adds an attempt that ended without completing its task. The list is {outcome, error, {change, attempt, …},
 -- outcome, …}, where change is a position in the record. They are grouped because many are often lost for the
 -- same reason.
-
--- Adds an ended attempt to the list.
-local function with_end(list, change, attempt, outcome, message)
+local function add_ended_attempt(list, change, attempt, outcome, message)
   local MAX_ERROR_BYTES = 200
-  local n, text = #list, cut(message, MAX_ERROR_BYTES)
+  local n, text = #list, truncate_utf8(message, MAX_ERROR_BYTES)
   if list[n - 2] ~= outcome or list[n - 1] ~= text then
     list[n + 1], list[n + 2], list[n + 3], n = outcome, text, {}, n + 3
   end
-  local same = list[n]
-  same[#same + 1] = change
-  same[#same + 1] = attempt
+  local group = list[n]
+  group[#group + 1] = change
+  group[#group + 1] = attempt
   return list
 end
 
-local previous_event -- set by apply.lua
-local note, append_events
+local previous_event_index -- set by apply.lua
+local record_change, append_events
 do
   local MAX_CHANGES = 128 -- per record
-  local records, record, room = {}, nil, 0
-  local ends = {} -- record number -> attempts that ended in it
+  local records, record, remaining = {}, nil, 0
+  local ended_attempts = {} -- record number -> attempts that ended in it
   local byte, sub = string.byte, string.sub
   local run, run_size, run_status, run_attempts, run_worker, run_lane, run_type
 
@@ -39,25 +37,26 @@ do
   -- each.
   local function type_of(id, definition)
     local at = #id + 3
-    local tag, length, more = byte(definition, at, at + 2)
+    local tag, length, length_high = byte(definition, at, at + 2)
     if tag ~= 18 then return "" end
     if length < 128 then return sub(definition, at + 2, at + 1 + length) end
-    return sub(definition, at + 3, at + 2 + length - 128 + 128 * more)
+    return sub(definition, at + 3, at + 2 + length - 128 + 128 * length_high)
   end
 
   -- Records a task's current state as a change.
-  function note(id, s)
-    local status, attempts, worker, lane = s[STATUS], s[ATTEMPTS], s[WORKER], s[LANE]
-    local type = type_of(id, s[DEFINITION])
-    if room == 0 then
-      record, room, run_status = { 0, 0, false }, MAX_CHANGES, nil
+  function record_change(id, state)
+    local status, attempts, worker, lane = state[STATUS], state[ATTEMPTS], state[WORKER], state[LANE]
+    local type = type_of(id, state[DEFINITION])
+    if remaining == 0 then
+      record, remaining, run_status = { 0, 0, false }, MAX_CHANGES, nil
       records[#records + 1] = record
     end
-    if s.ended then
-      ends[#records] = with_end(ends[#records] or {}, MAX_CHANGES - room, unpack(s.ended))
-      s.ended = nil
+    if state.ended then
+      ended_attempts[#records] =
+        add_ended_attempt(ended_attempts[#records] or {}, MAX_CHANGES - remaining, unpack(state.ended))
+      state.ended = nil
     end
-    room = room - 1
+    remaining = remaining - 1
     if status == run_status and attempts == run_attempts and worker == run_worker
       and lane == run_lane and type == run_type then
       run_size = run_size + 1
@@ -76,16 +75,16 @@ do
   function append_events(entry, max_records)
     local count = #records
     if count == 0 then return end
-    for n, made in ipairs(records) do
-      made[1], made[2], made[3] = previous_event, entry[2], n == count
+    for n, event_record in ipairs(records) do
+      event_record[1], event_record[2], event_record[3] = previous_event_index, entry[2], n == count
       local id = entry[1] .. "-" .. (n - 1) * MAX_CHANGES
-      local fields = { "e", cmsgpack.pack(made) }
-      if ends[n] then fields[3], fields[4] = "a", cmsgpack.pack(ends[n]) end
+      local fields = { "e", cmsgpack.pack(event_record) }
+      if ended_attempts[n] then fields[3], fields[4] = "a", cmsgpack.pack(ended_attempts[n]) end
       local reply = redis.pcall("XADD", EVENTS, "MAXLEN", "~", max_records, id, unpack(fields))
       if reply.err and not string.find(reply.err, "equal or smaller", 1, true) then
         error(reply.err)
       end
     end
-    previous_event, records, room, ends = entry[1], {}, 0, {}
+    previous_event_index, records, remaining, ended_attempts = entry[1], {}, 0, {}
   end
 end

@@ -3,7 +3,7 @@
 --- @include "outcome.lua"
 --- @include "flush.lua"
 
--- Reports that the head of a task's key may have changed, so that the leader looks for it.
+-- Reports that the head of a task's key may have changed, so that the leader reloads it.
 local function release_key(entry, state)
   local prefix = order_prefix(state)
   if prefix then report(entry, OUTCOME.RELEASED_KEYS, prefix) end

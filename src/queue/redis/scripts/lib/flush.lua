@@ -4,12 +4,12 @@
 --- @include "counts.lua"
 --- @include "backlog-index.lua"
 
-local flush, unlist_finished
+local flush, unindex_finished
 do
   -- Caches the key of each lane for the duration of a batch.
   local lane_keys = {}
 
-  local function index_of(state, status)
+  local function status_set_of(state, status)
     local key = STATUS_INDEX[status] or lane_keys[state[LANE]]
     if not key then
       key = PENDING_IN .. state[LANE]
@@ -32,7 +32,7 @@ do
   end
 
   -- A lane is listed while it holds a task.
-  local function list_lane(key)
+  local function update_lane_index(key)
     local name = string.sub(key, #PENDING_IN + 1)
     if redis.call("EXISTS", key) == 1 then
       redis.call("ZADD", LANES, 0, name)
@@ -41,38 +41,38 @@ do
     end
   end
 
-  function unlist_finished(removes, id, state, status)
-    local key, _, of_queue = retention_of(state, status)
+  function unindex_finished(removes, id, state, status)
+    local key, _, queue_set = retention_of(state, status)
     add(removes.of(key), id)
-    if of_queue then add(removes.of(of_queue), id) end
+    if queue_set then add(removes.of(queue_set), id) end
   end
 
   function flush()
-    local writes, adds, removes, lanes, new_in = {}, argument_lists(), argument_lists(), {}, {}
+    local writes, adds, removes, changed_lanes, lanes_with_new_tasks = {}, argument_lists(), argument_lists(), {}, {}
     for n, id in ipairs(changed) do
       local state, before = tasks[id], stored_status[id]
-      local now, sequence = state[STATUS], state[SEQUENCE]
+      local status, sequence = state[STATUS], state[SEQUENCE]
       writes[2 * n - 1], writes[2 * n] = STATE .. id, pack_state(state)
-      if before ~= now then
-        tally(state, before, now)
+      if before ~= status then
+        count_transition(state, before, status)
         if before then
-          local key = index_of(state, before)
+          local key = status_set_of(state, before)
           add(removes.of(key), id)
-          if before == PENDING then lanes[key] = true end
+          if before == PENDING then changed_lanes[key] = true end
         else
-          new_in[state[LANE]] = true
+          lanes_with_new_tasks[state[LANE]] = true
           add(adds.of(ALL), sequence, id)
         end
-        local key = index_of(state, now)
+        local key = status_set_of(state, status)
         add(adds.of(key), sequence, id)
-        if now == PENDING then
-          lanes[key] = true
+        if status == PENDING then
+          changed_lanes[key] = true
           add(adds.of(BACKLOG), "0", backlog_member(id, state))
         elseif before == PENDING then
           add(removes.of(BACKLOG), backlog_member(id, state))
         end
       end
-      local prefix = not (before == PENDING and now == RUNNING) and order_prefix(state)
+      local prefix = not (before == PENDING and status == RUNNING) and order_prefix(state)
       if prefix then
         local own, shared = order_members(id, state, prefix)
         if blocks_key(state) then
@@ -82,46 +82,46 @@ do
           add(removes.of(KEY_ORDER), own, shared)
         end
       end
-      if ENDED_INDEX[now] then
+      if FINISHED_INDEX[status] then
         local held = state[OPTIONS] ~= "" and is_held(state)
         if not held then
-          local key, score, of_queue = retention_of(state, now)
+          local key, score, queue_set = retention_of(state, status)
           add(adds.of(key), time_text(score), id)
-          if of_queue then add(adds.of(of_queue), time_text(state[FINISHED_AT]), id) end
-        elseif before == now then
-          unlist_finished(removes, id, state, now)
+          if queue_set then add(adds.of(queue_set), time_text(state[FINISHED_AT]), id) end
+        elseif before == status then
+          unindex_finished(removes, id, state, status)
         end
         -- An older release finds awaited tasks in SETTLING.
-        if held and now == COMPLETED and not is_awaited(state) then
+        if held and status == COMPLETED and not is_awaited(state) then
           add(adds.of(HELD), sequence, id)
         elseif before == COMPLETED then
           add(removes.of(HELD), id)
         end
       end
       -- One batch may retry a task and finish it with a different status.
-      if before ~= now and ENDED_INDEX[before] then unlist_finished(removes, id, state, before) end
+      if before ~= status and FINISHED_INDEX[before] then unindex_finished(removes, id, state, before) end
       if state[OPTIONS] ~= "" then
         index_options(id, state, before)
         local family = not before and family_of(state)
         if family and family[PARENT] ~= "" then add(adds.of(CHILDREN_OF .. family[PARENT]), sequence, id) end
       end
-      if now == SCHEDULED and has_due_time(state) then
+      if status == SCHEDULED and has_due_time(state) then
         add(adds.of(DUE), time_text(state[RUN_AT]), id)
       elseif before == SCHEDULED then
         add(removes.of(DUE), id)
       end
-      stored_status[id], is_changed[id] = now, nil
+      stored_status[id], is_changed[id] = status, nil
     end
-    if dump then keep_images(changed) end
+    if dump then save_images(changed) end
     changed = {}
     for first = 1, #writes, MAX_ARGS do
       redis.call("MSET", unpack(writes, first, math.min(first + MAX_ARGS - 1, #writes)))
     end
-    for _, key in ipairs(removes.keys) do in_chunks("ZREM", key, removes[key]) end
-    for _, key in ipairs(adds.keys) do in_chunks("ZADD", key, adds[key]) end
-    for key in pairs(lanes) do list_lane(key) end
+    for _, key in ipairs(removes.keys) do call_in_chunks("ZREM", key, removes[key]) end
+    for _, key in ipairs(adds.keys) do call_in_chunks("ZADD", key, adds[key]) end
+    for key in pairs(changed_lanes) do update_lane_index(key) end
     write_counts()
-    for lane in pairs(new_in) do
+    for lane in pairs(lanes_with_new_tasks) do
       redis.call("ZADD", QUEUES, 0, queue_of(lane)) -- listed once it has had a task
     end
   end

@@ -1,9 +1,9 @@
 -- Optional task attributes, such as a deadline, a unique key and dependencies. The state stores them as one
 -- string, "" for none. Their indexes are derived from that string and the status.
 --- @include "state.lua"
--- state[OPTIONS] is MessagePack: {deadline, unique key, cancels, awaited, {id, …}}
+-- state[OPTIONS] is MessagePack: {deadline, unique key, cancel on failure, awaited, {id, …}, …}
 local DEADLINE, UNIQUE_KEY = 1, 2 -- 0 and "" for none
-local CANCELS = 3 -- 1: it is cancelled if a dependency does not complete
+local CANCEL_ON_FAILURE = 3 -- 1: it is cancelled if a dependency does not complete
 local AWAITED = 4 -- 1: other tasks wait for it, so it must be settled once it finishes
 local WAITS = 5 -- IDs of the dependencies that have not completed yet
 local FAMILY = 6 -- 0 or absent, or since mesh version 3 an array of:
@@ -15,13 +15,13 @@ local CHILD_TOTAL, CHILD_COMPLETED, CHILD_DEAD, CHILD_CANCELLED = 6, 7, 8, 9
 local KEEPERS = 10 -- number of tasks that depend on this one and have not completed
 local IS_KEEPING = 11 -- 1: it counts in KEEPERS of its dependencies
 local CLOSED_BY = 12 -- 0, or the ID of the task whose cancellation with descendants reached it
-local BY_ANCESTOR = 13 -- 1: that task is an ancestor, and this one was unfinished
-local KEY_HOLD = 14 -- whether it blocks its ordered key while it waits for children: 0 or one of
+local BY_ANCESTOR = 13 -- 1: CLOSED_BY is an ancestor, and this task was unfinished when it was cancelled
+local KEY_HOLD = 14 -- whether it blocks its ordered key while it waits for children: 0 or a value below
 local KEEPS_KEY, YIELDS_KEY = 1, 2
 local SHARES_TURN = 15 -- 1: it runs in its parent's place while the parent waits
 local PLACEMENT = 16 -- only in a submission: {late, ordered, parent ordered, adopts, joins ancestors, scope}
 -- Since mesh version 4, and absent unless adoption.lua or descendants.lua has set them:
-local HAS_LINKS = 17 -- 1: it counts in KEEPERS of the tasks that its links name
+local HAS_LINKS = 17 -- 1: it counts in KEEPERS of the tasks that it links to
 local ADOPTERS = 18 -- IDs of the other parents that count it, until they have completed or are removed
 local TREE = 19 -- an array of the following. A sum is {total, completed, dead, cancelled}, or 0.
 local IS_BRANCH = 1 -- 1: its parent counts its branch
@@ -30,11 +30,11 @@ local IS_STALE = 3 -- 1: Settle has yet to update REPORT
 local OWNED, SHARED = 4, 5 -- the sums of the branches of its own children, and of its adopted ones
 local BRANCHES = 6 -- number of children that these sums cover
 local SHARED_WITH = 7 -- IDs of the adopters that count its branch
-local OMISSION = 8 -- absent, or why it could not adopt a child: one of
+local OMISSION = 8 -- absent, or why it could not adopt a child: a value below
 local OUT_OF_SCOPE, TOO_MANY = 1, 2
 -- Since mesh version 4, and absent or false for none:
 local DEBOUNCE = 7 -- {scoped key, the latest time to which it can be postponed or 0}
-local RETENTION = 8 -- {milliseconds if completed, otherwise, 1 if its queue counts it}; -1: the mesh's age
+local RETENTION = 8 -- {ms if completed, ms otherwise, 1 if its queue counts it}; -1 ms: the mesh's default
 -- With more WAITS than this a task is "wide", and WAITS may include finished tasks. See index_waits.
 local MAX_EXACT_WAITS = 100
 local ON_FAILURE = ":failure"
@@ -82,7 +82,8 @@ local function has_open_descendants(family)
   return has_open_children(family) or (tree ~= nil and (is_open_sum(tree[OWNED]) or is_open_sum(tree[SHARED])))
 end
 
--- Whether a task holds its children: it can run again, or an ancestor or adopter that can counts its branch.
+-- Whether a task holds its children: it can run again, or its branch is counted by an ancestor or adopter
+-- that can run again.
 local function holds_children(state)
   if state[STATUS] ~= COMPLETED then return true end
   local family = family_of(state)
@@ -98,7 +99,7 @@ local function holding_parent(family)
   return parent and parent[SEQUENCE] == family[PARENT_SEQUENCE] and holds_children(parent) and parent or nil
 end
 
-local function list_stale_branch(id, tree)
+local function index_stale_branch(id, tree)
   redis.call("ZADD", STALE_BRANCHES, tree[REPORT] == 0 and 1 or 0, id)
 end
 
@@ -120,8 +121,8 @@ local function awaits_descendants(state)
   return state.suspension ~= nil and state.suspension[FOR_CHILDREN] == ALL_DESCENDANTS
 end
 
-local function has_ended(state)
-  return ENDED_INDEX[state[STATUS]] ~= nil
+local function is_finished(state)
+  return FINISHED_INDEX[state[STATUS]] ~= nil
 end
 
 local function is_waiting(state)
@@ -141,11 +142,11 @@ end
 
 -- Returns the unfinished task that holds a unique key, or nil. It checks the task's state, so that a stale key
 -- cannot block submissions.
-local function holder_of(key)
+local function unique_key_holder(key)
   local id = key ~= "" and redis.call("GET", UNIQUE .. key)
   if not id then return nil end
   load({ id })
-  return tasks[id] and not has_ended(tasks[id]) and id or nil
+  return tasks[id] and not is_finished(tasks[id]) and id or nil
 end
 
 -- The set by which clients find a task by its key. A scope precedes the key, and ends with a control character.
@@ -155,16 +156,16 @@ local function keyed_index(options)
   return KEYED .. (debounce and "debounce:" or "unique:") .. (string.match(key, "^.*[\1-\31](.*)$") or key)
 end
 
--- The retention sets of a task that has finished with `status`. Returns the set that limits its age, its
+-- The retention sets of a task that has finished with `status`. Returns the set that expires it by age, its
 -- score there, and the set in which its queue counts it, if any. Their names are those of keys.ts.
 local function retention_of(state, status)
-  local key = ENDED_INDEX[status]
-  local own = state[OPTIONS] ~= "" and options_of(state)[RETENTION]
-  if not own then return key, state[FINISHED_AT] end
-  local age_ms = own[status == COMPLETED and 1 or 2]
-  local of_queue = own[3] == 1 and key .. ":queue:" .. string.match(state[LANE], ":(.*)$") or nil
-  if age_ms < 0 then return key, state[FINISHED_AT], of_queue end
-  return key .. ":own", state[FINISHED_AT] + age_ms, of_queue
+  local key = FINISHED_INDEX[status]
+  local retention = state[OPTIONS] ~= "" and options_of(state)[RETENTION]
+  if not retention then return key, state[FINISHED_AT] end
+  local age_ms = retention[status == COMPLETED and 1 or 2]
+  local queue_set = retention[3] == 1 and key .. ":queue:" .. string.match(state[LANE], ":(.*)$") or nil
+  if age_ms < 0 then return key, state[FINISHED_AT], queue_set end
+  return key .. ":own", state[FINISHED_AT] + age_ms, queue_set
 end
 
 -- Calls `action(key)` for each set that lists a waiting task. Rewriting a wide task for every dependency would
@@ -177,19 +178,19 @@ local function index_waits(options, action)
   for i, awaited in ipairs(waits) do
     if not watched or i == watched then
       action(DEPENDENTS .. awaited)
-    elseif options[CANCELS] == 1 then
+    elseif options[CANCEL_ON_FAILURE] == 1 then
       action(DEPENDENTS .. awaited .. ON_FAILURE)
     end
   end
 end
 
-local function list_options(id, state, options)
+local function add_to_wait_indexes(id, state, options)
   if options[DEADLINE] > 0 then redis.call("ZADD", DEADLINES, options[DEADLINE], id) end
   index_waits(options, function(key) redis.call("ZADD", key, state[SEQUENCE], id) end)
 end
 
 -- Removes a task from the deadline and dependency indexes.
-local function unlist_options(id, options)
+local function remove_from_wait_indexes(id, options)
   if options[DEADLINE] > 0 then redis.call("ZREM", DEADLINES, id) end
   index_waits(options, function(key) redis.call("ZREM", key, id) end)
 end
@@ -197,21 +198,21 @@ end
 -- Called for each changed task that has options. `before` is the status stored in Redis, or nil.
 local function index_options(id, state, before)
   local options = options_of(state)
-  local key, was_live = options[UNIQUE_KEY], before and not ENDED_INDEX[before]
+  local key, was_unfinished = options[UNIQUE_KEY], before and not FINISHED_INDEX[before]
   local debouncing, keyed = options[DEBOUNCE] and DEBOUNCING .. options[DEBOUNCE][1], keyed_index(options)
   -- A task from an earlier release is indexed when it finishes.
-  if keyed and (not before or has_ended(state)) then redis.call("ZADD", keyed, state[SEQUENCE], id) end
-  if has_ended(state) then
+  if keyed and (not before or is_finished(state)) then redis.call("ZADD", keyed, state[SEQUENCE], id) end
+  if is_finished(state) then
     if debouncing then redis.call("ZREM", debouncing, id) end
     -- A task restored from a snapshot may have dependents that are not settled yet.
     if not before and options[AWAITED] == 1 then
       redis.call("ZADD", SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)
     end
-    unlist_options(id, options)
+    remove_from_wait_indexes(id, options)
     if key ~= "" and redis.call("GET", UNIQUE .. key) == id then redis.call("DEL", UNIQUE .. key) end
-  elseif not was_live then
+  elseif not was_unfinished then
     if key ~= "" then redis.call("SET", UNIQUE .. key, id) end
     if debouncing then redis.call("ZADD", debouncing, state[SEQUENCE], id) end
-    list_options(id, state, options)
+    add_to_wait_indexes(id, state, options)
   end
 end

@@ -31,6 +31,6 @@ end
 -- Makes a suspended task pending, at its original place in the queue.
 local function resume(entry, id)
   tasks[id][STATUS], tasks[id][RUN_AT] = PENDING, entry[2]
-  change(entry, id)
+  mark_changed(entry, id)
   report(entry, OUTCOME.PROMOTED, id)
 end

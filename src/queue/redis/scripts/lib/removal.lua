@@ -6,39 +6,39 @@
 -- The tasks must be loaded and finished. A restore that replaces a task has already loaded its variables.
 local function remove_tasks(ids, keeps_variables)
   flush() -- so that the indexes reflect the batch so far
-  local own_keys = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
+  local key_prefixes = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
   local removes_variables = not keeps_variables and redis.call("EXISTS", VARIABLES) == 1
-  local owned, removes = { n = 0 }, argument_lists()
+  local task_keys, removes = { n = 0 }, argument_lists()
   for _, id in ipairs(ids) do
     local status = stored_status[id]
     local variables = {}
     if removes_variables then
       local prefix = VARIABLE_MARK .. queue_of(tasks[id][LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK
       variables = redis.call("ZRANGEBYLEX", VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")
-      for _, key in ipairs(variables) do forget_key(key) end
+      for _, key in ipairs(variables) do delete_key(key) end
     end
-    if dump then keep_data(id, tasks[id], #variables > 0) end
-    for _, prefix in ipairs(own_keys) do add(owned, prefix .. id) end
-    tally(tasks[id], status)
+    if dump then save_data_image(id, tasks[id], #variables > 0) end
+    for _, prefix in ipairs(key_prefixes) do add(task_keys, prefix .. id) end
+    count_transition(tasks[id], status)
     add(removes.of(ALL), id)
     add(removes.of(STATUS_INDEX[status]), id)
-    unlist_finished(removes, id, tasks[id], status)
+    unindex_finished(removes, id, tasks[id], status)
     local keyed = tasks[id][OPTIONS] ~= "" and keyed_index(options_of(tasks[id]))
     if keyed then add(removes.of(keyed), id) end
     local family = family_of(tasks[id])
     if family and family[PARENT] ~= "" then add(removes.of(CHILDREN_OF .. family[PARENT]), id) end
     tasks[id], stored_status[id] = false, nil
   end
-  if dump then keep_images(ids) end
-  for first = 1, #owned, MAX_ARGS do
-    redis.call("UNLINK", unpack(owned, first, math.min(first + MAX_ARGS - 1, #owned)))
+  if dump then save_images(ids) end
+  for first = 1, #task_keys, MAX_ARGS do
+    redis.call("UNLINK", unpack(task_keys, first, math.min(first + MAX_ARGS - 1, #task_keys)))
   end
-  for _, key in ipairs(removes.keys) do in_chunks("ZREM", key, removes[key]) end
+  for _, key in ipairs(removes.keys) do call_in_chunks("ZREM", key, removes[key]) end
   write_counts()
 end
 
 -- Makes an outdated copy of a completed task removable. The snapshot or the log determines what needs it now.
-local function forget_needs(state)
+local function clear_holds(state)
   local options = options_of(state)
   options[AWAITED] = 0
   set_options(state, options)

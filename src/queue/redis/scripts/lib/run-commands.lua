@@ -18,10 +18,10 @@ local function submit(entry, command)
     local adopts = relations and relations[PLACEMENT] and relations[PLACEMENT][4]
     local existing = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms))
       or (adopts and children.adopt(entry, relations[PARENT], id, items[i + 2], unique, relations[PLACEMENT][6]))
-      or holder_of(unique)
+      or unique_key_holder(unique)
     if not existing and unpacked and unpacked[DEBOUNCE] then
       existing, options = edits.debounce(entry, unpacked, id, items[i + 2], run_at, items[i + 5], data)
-      if existing and key ~= "" then keep_key(key, existing, at_ms, until_ms) end
+      if existing and key ~= "" then store_key(key, existing, at_ms, until_ms) end
     end
     if existing then
       report(entry, OUTCOME.DUPLICATES, { id, existing })
@@ -38,17 +38,17 @@ local function submit(entry, command)
         local state, family = tasks[id], family_of(tasks[id])
         hold_dependencies(entry, state, options_of(state)[WAITS], family[IS_HOLDING], family[IS_KEEPING])
         state[STATUS], state[FINISHED_AT] = CANCELLED, at_ms
-        change(entry, id)
-        ended(entry, id, state)
+        mark_changed(entry, id)
+        on_finished(entry, id, state)
       elseif is_waiting(tasks[id]) then
         begin_waiting(entry, id)
       else
-        change(entry, id)
-        local is_unforeseen = unique ~= "" or is_late or (unpacked and unpacked[DEBOUNCE])
-        if is_unforeseen and status == PENDING then report(entry, OUTCOME.PROMOTED, id) end
+        mark_changed(entry, id)
+        local is_unknown_to_leader = unique ~= "" or is_late or (unpacked and unpacked[DEBOUNCE])
+        if is_unknown_to_leader and status == PENDING then report(entry, OUTCOME.PROMOTED, id) end
       end
       if data > 0 then redis.call("SET", DATA .. id, ARGV[6 + data]) end
-      if key ~= "" then keep_key(key, id, at_ms, until_ms) end
+      if key ~= "" then store_key(key, id, at_ms, until_ms) end
     end
   end
 end
@@ -66,7 +66,7 @@ local function assign(entry, command)
     if status == PENDING or (status == SCHEDULED and state[RUN_AT] <= at_ms and has_due_time(state)) then
       state[STATUS], state[ATTEMPTS], state[WORKER] = RUNNING, items[i + 1], command[3]
       state[FENCE], state[STARTED_AT], state[FINISHED_AT] = entry[1], at_ms, 0
-      change(entry, id)
+      mark_changed(entry, id)
     else
       report(entry, OUTCOME.CONTRADICTIONS, { id, status })
     end
@@ -89,7 +89,7 @@ local function finish(entry, command)
       state[STARTED_AT], state[STATUS] = items[i + 2], status
       if status == COMPLETED then
         state[FINISHED_AT], state[ERROR] = finished_at, ""
-        state[RESULT] = detail and ELSEWHERE or value
+        state[RESULT] = detail and STORED_SEPARATELY or value
         if detail then redis.call("SET", RESULT_OF .. id, value) end
       else
         record_attempt(state, finished_at, detail[1], detail[2], entry[1], detail[4])
@@ -100,8 +100,8 @@ local function finish(entry, command)
           state[RUN_AT] = detail[3]
         end
       end
-      change(entry, id)
-      if status ~= SCHEDULED then ended(entry, id, state) end
+      mark_changed(entry, id)
+      if status ~= SCHEDULED then on_finished(entry, id, state) end
     else
       report(entry, OUTCOME.STALE, id)
     end
@@ -119,7 +119,7 @@ local function release(entry, command)
     local id, reason, run_at, state = items[i], items[i + 2], items[i + 4], tasks[items[i]]
     if has_fence(state, items[i + 1]) then
       if reason == 0 then
-        -- Describe the last real attempt again, if there was one.
+        -- The task never started, so restore the fields of its previous attempt, if any.
         local history = state[HISTORY] ~= "" and cmsgpack.unpack(state[HISTORY]) or {}
         state[WORKER], state[FENCE], state[STARTED_AT] = unpack(history[#history] or { 0, "", 0, 0 }, 2, 4)
       else
@@ -129,7 +129,7 @@ local function release(entry, command)
       if run_at > entry[2] then state[STATUS], state[RUN_AT] = SCHEDULED, run_at end
       if reason == ATTEMPT_LOST then state[LOSSES] = state[LOSSES] + 1 end
       if reason == ATTEMPT_LAPSED then state[LAPSES] = state[LAPSES] + 1 end
-      change(entry, id)
+      mark_changed(entry, id)
     else
       report(entry, OUTCOME.STALE, id)
     end

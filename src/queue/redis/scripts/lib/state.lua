@@ -3,15 +3,15 @@
 --- @include "keys.lua"
 --- @state-fields
 -- Marks a result in a separate key, or an error's stack in the history. It cannot start JSON.
-local ELSEWHERE = "\1"
+local STORED_SEPARATELY = "\1"
 -- A suspended task has MessagePack after the fields, unpacked as `state.suspension`:
 -- {1 if it resumes at RUN_AT, 0 or the relatives that it waits for, {sleep, …}, {event, …}}.
 local IS_TIMED, FOR_CHILDREN, FOR_SLEEPS, FOR_EVENTS = 1, 2, 3, 4
 local DIRECT_CHILDREN, ALL_DESCENDANTS = 1, 2
 
-local function pack_state(s)
-  local packed = struct.pack(STATE_FORMAT, STATE_VALUES(s))
-  return s.suspension and packed .. cmsgpack.pack(s.suspension) or packed
+local function pack_state(state)
+  local packed = struct.pack(STATE_FORMAT, STATE_VALUES(state))
+  return state.suspension and packed .. cmsgpack.pack(state.suspension) or packed
 end
 
 local function unpack_state(value)
@@ -35,7 +35,7 @@ local STATUS_INDEX = {
 }
 
 -- Finished tasks by finish time, for retention. See upkeep-commands.lua.
-local ENDED_INDEX = {
+local FINISHED_INDEX = {
   [COMPLETED] = PREFIX .. "ended:completed",
   [DEAD] = PREFIX .. "ended:dead",
   [CANCELLED] = PREFIX .. "ended:cancelled",

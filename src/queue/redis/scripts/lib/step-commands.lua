@@ -3,13 +3,13 @@
 
 -- As in apply-outcome.ts.
 local STORED, REPEATED, TOO_LATE, NO_TASK, OVER_LIMIT = 0, 1, 2, 3, 4
--- As STEP_LIMITS, in the order of a usage array. They affect what an entry means, so a change needs a mesh
--- version.
+-- The values of STEP_LIMITS, in the order of a usage array (see steps.lua). They affect what an entry means, so
+-- a change needs a mesh version.
 local LIMITS = { 10000, 8388608, 1000, 4194304, 40000, 16777216, 40000, 8388608 }
 -- Added to the step kind of a reserved write, as in command-encoder.ts.
 local RESERVED_KIND = 16
 
-local function store(id, record)
+local function store_record(id, record)
   local usage = steps.usage(id)
   local at = steps.charge(usage, record)
   if usage[at] > LIMITS[at] or usage[at + 1] > LIMITS[at + 1] then return OVER_LIMIT end
@@ -17,14 +17,14 @@ local function store(id, record)
   return STORED
 end
 
--- A dead task accepts events, so that they are there when it is retried.
-local function deliver(entry, id, name, value, reserved)
+-- Stores an event and wakes the task if it waits for it. A dead task accepts events, for use after a retry.
+local function deliver_event(entry, id, name, value, reserved)
   local state = tasks[id]
   if not state then return NO_TASK end
   if steps.position(id, STEP_EVENT, name) then return REPEATED end
   if state[STATUS] == COMPLETED or state[STATUS] == CANCELLED then return TOO_LATE end
-  local verdict = store(id, { entry[1], entry[2], STEP_EVENT, name, 0, 0, -1, value, reserved })
-  -- A full budget must not strand a task that waits for its wake event.
+  local verdict = store_record(id, { entry[1], entry[2], STEP_EVENT, name, 0, 0, -1, value, reserved })
+  -- A reserved event wakes the task even if it exceeds the limit, or the task would wait forever.
   if (verdict ~= STORED and not reserved) or not state.suspension then return verdict end
   for _, awaited in ipairs(state.suspension[FOR_EVENTS]) do
     if awaited == name then
@@ -35,29 +35,29 @@ local function deliver(entry, id, name, value, reserved)
   return verdict
 end
 
-local function write(entry, id, fence, kind, name, duration, value)
+local function write_step(entry, id, fence, kind, name, duration, value)
   local reserved = kind > RESERVED_KIND and 1 or nil
   if reserved then kind = kind - RESERVED_KIND end
-  if kind == STEP_WAIT and fence == 0 then return deliver(entry, id, name, value, reserved) end
+  if kind == STEP_WAIT and fence == 0 then return deliver_event(entry, id, name, value, reserved) end
   local state = tasks[id]
   if not has_fence(state, fence) then return TOO_LATE end
   if steps.position(id, kind, name) then return REPEATED end
   -- If the event has already arrived, no wait is needed and it cannot time out.
   if kind == STEP_WAIT and steps.position(id, STEP_EVENT, name) then return REPEATED end
   local record = { entry[1], entry[2], kind, name, fence, state[ATTEMPTS], duration, value, reserved }
-  return store(id, record)
+  return store_record(id, record)
 end
 
 -- RecordSteps: stores steps and events, and reports a verdict for each.
 -- command: kind, items (id, fence, step kind, name, duration or -1, value)
 local function record_steps(entry, command)
   local items = command[2]
-  for i = 1, #items, 6 do report(entry, OUTCOME.STEP_VERDICTS, write(entry, unpack(items, i, i + 5))) end
+  for i = 1, #items, 6 do report(entry, OUTCOME.STEP_VERDICTS, write_step(entry, unpack(items, i, i + 5))) end
 end
 
 transitions[90], strides[90] = record_steps, 6
 
-local function end_of_wait(id, kind, name)
+local function wait_deadline(id, kind, name)
   local packed = steps.find(id, kind, name)
   local record = packed and cmsgpack.unpack(packed)
   return record and record[STEP_DURATION] >= 0 and record[STEP_AT] + record[STEP_DURATION]
@@ -66,21 +66,21 @@ end
 -- The end of the earliest wait; math.huge if none has a time limit.
 local function wake_time(entry, id, snooze_ms, sleeps, events)
   local wake_at = snooze_ms >= 0 and entry[2] + snooze_ms or math.huge
-  for _, name in ipairs(sleeps) do wake_at = math.min(wake_at, end_of_wait(id, STEP_SLEEP, name) or 0) end
+  for _, name in ipairs(sleeps) do wake_at = math.min(wake_at, wait_deadline(id, STEP_SLEEP, name) or 0) end
   for _, name in ipairs(events) do
     if steps.position(id, STEP_EVENT, name) then return 0 end
-    wake_at = math.min(wake_at, end_of_wait(id, STEP_WAIT, name) or math.huge)
+    wake_at = math.min(wake_at, wait_deadline(id, STEP_WAIT, name) or math.huge)
   end
   return wake_at
 end
 
--- The waits are checked in log order, so nothing that ends one can slip past the suspension.
+-- The waits are checked in log order, so a wake-up cannot be lost while the task is being suspended.
 local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, events)
   local state = tasks[id]
   if not has_fence(state, fence) then return report(entry, OUTCOME.STALE, id) end
   record_attempt(state, entry[2], ATTEMPT_SUSPENDED, "", entry[1])
   state[ATTEMPTS], state[ERROR] = math.max(0, state[ATTEMPTS] - 1), ""
-  -- The run did not crash its worker. Without this reset, a long job would die of unrelated losses.
+  -- The run did not crash its worker. Without this reset, a long job would be marked dead after unrelated losses.
   state[LOSSES], state[LAPSES] = 0, 0
   local wake_at = wake_time(entry, id, snooze_ms, sleeps, events)
   if wake_at <= entry[2] then return resume(entry, id) end
@@ -96,11 +96,11 @@ local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, ev
   local is_timed = wake_at < math.huge
   state[STATUS], state[RUN_AT] = SCHEDULED, is_timed and wake_at or entry[2]
   state.suspension = { is_timed and 1 or 0, for_children, sleeps, events }
-  change(entry, id)
+  mark_changed(entry, id)
   if is_timed then report(entry, OUTCOME.WAKE_TIMES, wake_at) end
 end
 
--- Suspend: ends running attempts without counting them. Each task is scheduled until a wait is over.
+-- Suspend: ends running attempts without counting them. Each task is scheduled until one of its waits ends.
 -- command: kind, items (id, fence, snooze or -1, 0 or the relatives to wait for, {sleep, …}, {event, …})
 local function suspend(entry, command)
   local items = command[2]

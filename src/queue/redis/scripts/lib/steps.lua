@@ -4,7 +4,7 @@
 --   <kind>:<name>  the position of that record
 --   usage          MessagePack {steps, their bytes, events, their bytes}, followed if needed by the same
 --                  four for reserved records, and by two for links
--- A link (see adoption.lua) has a submitted ID as its name, the task that stands for it as its value, and
+-- A link (see adoption.lua) has a submitted ID as its name, the task that it resolves to as its value, and
 -- the submission's sequence in place of the fence, negated if it added no child. ADOPTED indexes the links.
 -- Records never change, so the hash as of an earlier log index is a prefix of the current one.
 --- @include "keys.lua"
@@ -39,7 +39,7 @@ function steps.find(id, kind, name)
   return position and redis.call("HGET", STEPS .. id, position)
 end
 
--- Adds a record to a usage. Returns the position of its budget in the usage.
+-- Counts a record in a usage array. Returns the position of the count that it incremented.
 function steps.charge(usage, record)
   local at = record[STEP_KIND] == STEP_EVENT and 3 or 1
   if record[STEP_RESERVED] then at = at + 4 end
@@ -54,7 +54,9 @@ function steps.append(id, usage, record)
   local position = tostring((steps.totals(usage)))
   redis.call("HSET", STEPS .. id, "usage", cmsgpack.pack(usage), position, cmsgpack.pack(record),
     record[STEP_KIND] .. ":" .. record[STEP_NAME], position)
-  if record[STEP_KIND] == STEP_LINK then redis.call("ZADD", ADOPTED .. id, "NX", record[STEP_FENCE], record[STEP_VALUE]) end
+  if record[STEP_KIND] == STEP_LINK then
+    redis.call("ZADD", ADOPTED .. id, "NX", record[STEP_FENCE], record[STEP_VALUE])
+  end
 end
 
 -- The records up to a log index, as a snapshot stores them; "" if there are none.

@@ -9,7 +9,7 @@ local function promote(entry, command)
   for _, id in ipairs(due) do
     local state = tasks[id]
     state[STATUS] = PENDING
-    change(entry, id)
+    mark_changed(entry, id)
     report(entry, OUTCOME.PROMOTED, id)
   end
 end
@@ -25,26 +25,26 @@ local function expire(entry, command)
   if command[4] > 0 then remove_expired_keys(entry[2], command[4]) end
   if command[5] > 0 then redis.call("XTRIM", EVENTS, "MAXLEN", command[5]) end
   flush() -- include the tasks that this batch has finished
-  local left, rules = command[2], command[3]
+  local remaining, rules = command[2], command[3]
   for i = 1, #rules, 5 do
-    local key = ENDED_INDEX[rules[i]] and ENDED_INDEX[rules[i]] .. rules[i + 3]
+    local key = FINISHED_INDEX[rules[i]] and FINISHED_INDEX[rules[i]] .. rules[i + 3]
     local changed_through = rules[i + 4] > 0 and rules[i + 4] or math.huge
-    if key and left > 0 then
-      local over = redis.call("ZCARD", key) - rules[i + 2]
-      local due = redis.call("ZRANGEBYSCORE", key, "-inf", "(" .. rules[i + 1], "LIMIT", 0, left)
-      local count = math.min(left, math.max(over, #due))
+    if key and remaining > 0 then
+      local excess = redis.call("ZCARD", key) - rules[i + 2]
+      local due = redis.call("ZRANGEBYSCORE", key, "-inf", "(" .. rules[i + 1], "LIMIT", 0, remaining)
+      local count = math.min(remaining, math.max(excess, #due))
       if count > 0 then
         local ids = count == #due and due or redis.call("ZRANGE", key, 0, count - 1)
         load(ids)
-        local known = {}
+        local removable = {}
         for _, id in ipairs(ids) do
           if not is_awaited(tasks[id]) and tasks[id][CHANGED] <= changed_through then
-            known[#known + 1] = id
+            removable[#removable + 1] = id
             if rules[i] ~= COMPLETED then release_relatives(entry, id, tasks[id]) end
           end
         end
-        if #known > 0 then remove_tasks(known) end
-        left = left - #ids
+        if #removable > 0 then remove_tasks(removable) end
+        remaining = remaining - #ids
       end
     end
   end
@@ -53,19 +53,19 @@ end
 transitions[31] = expire
 
 -- Overdue: marks tasks past their deadline as dead, whatever they are waiting for. Finished tasks and those
--- whose deadline was lifted are unchanged. A pending one is reported so that the leader reloads it.
+-- whose deadline was cleared are unchanged. A pending one is reported so that the leader reloads it.
 -- command: kind, items (id), TaskError
 local function overdue(entry, command)
   for _, id in ipairs(command[2]) do
     local state = tasks[id]
-    local deadline = state and not has_ended(state) and options_of(state)[DEADLINE] or 0
+    local deadline = state and not is_finished(state) and options_of(state)[DEADLINE] or 0
     if deadline > 0 and deadline <= entry[2] then
       if state[STATUS] == RUNNING then
         record_attempt(state, entry[2], ATTEMPT_TIMED_OUT, "deadline exceeded", entry[1])
       end
       state[STATUS], state[FINISHED_AT], state[ERROR] = DEAD, entry[2], command[3]
-      change(entry, id)
-      ended(entry, id, state)
+      mark_changed(entry, id)
+      on_finished(entry, id, state)
     elseif state and state[STATUS] == PENDING then
       report(entry, OUTCOME.PROMOTED, id)
     end
@@ -74,38 +74,35 @@ end
 
 transitions[32], strides[32] = overdue, 1
 
--- Settle: updates the dependents of finished tasks, up to a limit. A task with no dependencies left becomes
--- ready. A task whose dependency failed is cancelled unless it runs regardless, and this cascades to its own
--- dependents. Also updates branches and releases children, each up to the same limit. Reports whether there is
--- more to do.
--- command: kind, limit
+-- Updates one dependent of the finished task `awaited`.
 local function settle_one(entry, id, awaited, completed)
   local state = tasks[id]
   if not state or state[STATUS] ~= SCHEDULED or not is_waiting(state) then return end
   local options, waits = options_of(state), {}
-  if not completed and options[CANCELS] == 1 then return cancel_dependent(entry, id, awaited) end
+  if not completed and options[CANCEL_ON_FAILURE] == 1 then return cancel_dependent(entry, id, awaited) end
   local is_wide = #options[WAITS] > MAX_EXACT_WAITS
   if is_wide then
     load(options[WAITS])
-    unlist_options(id, options)
+    remove_from_wait_indexes(id, options)
   end
   for _, other in ipairs(options[WAITS]) do
-    local its = tasks[other]
-    local is_over = is_wide and (not its or its[STATUS] == COMPLETED or (options[CANCELS] == 0 and has_ended(its)))
-    if other ~= awaited and not is_over then waits[#waits + 1] = other end
+    local dependency = tasks[other]
+    local is_resolved = is_wide and (not dependency or dependency[STATUS] == COMPLETED
+      or (options[CANCEL_ON_FAILURE] == 0 and is_finished(dependency)))
+    if other ~= awaited and not is_resolved then waits[#waits + 1] = other end
   end
   options[WAITS] = waits
-  if is_wide then list_options(id, state, options) end
+  if is_wide then add_to_wait_indexes(id, state, options) end
   set_options(state, options)
   if #waits == 0 then make_ready(entry, id) else touch(entry, id) end
 end
 
 -- Records that no task waits for this one any more.
-local function settled(entry, id)
+local function mark_settled(entry, id)
   redis.call("ZREM", SETTLING, id)
   load({ id })
   local state = tasks[id]
-  if not state or not has_ended(state) then return end
+  if not state or not is_finished(state) then return end
   local options = options_of(state)
   options[AWAITED] = 0
   set_options(state, options)
@@ -113,23 +110,23 @@ local function settled(entry, id)
 end
 
 -- The children that a parent holds are consecutive in its index, and are released in that order.
-local function release_children(entry, left)
+local function release_children(entry, remaining)
   while true do
     local member, from = unpack(redis.call("ZRANGE", RELEASING, 0, 0, "WITHSCORES"))
     if not member then return end
     local parent, sequence = string.match(member, "^(.*) (%d+)$")
-    if left == 0 then return report(entry, OUTCOME.SETTLING, parent) end
-    local ids = redis.call("ZRANGEBYSCORE", CHILDREN_OF .. parent, from, "+inf", "LIMIT", 0, left + 1)
+    if remaining == 0 then return report(entry, OUTCOME.SETTLING, parent) end
+    local ids = redis.call("ZRANGEBYSCORE", CHILDREN_OF .. parent, from, "+inf", "LIMIT", 0, remaining + 1)
     load(ids)
     redis.call("ZREM", RELEASING, member)
     for _, id in ipairs(ids) do
       local family = family_of(tasks[id])
       if family[PARENT_SEQUENCE] ~= sequence then break end
-      if left == 0 then
+      if remaining == 0 then
         redis.call("ZADD", RELEASING, tasks[id][SEQUENCE], member)
         break
       end
-      family[HELD_BY_PARENT], left = 0, left - 1
+      family[HELD_BY_PARENT], remaining = 0, remaining - 1
       set_family(tasks[id], family)
       touch(entry, id)
       if family[CHILD_TOTAL] > 0 and family[TREE] and family[TREE][IS_BRANCH] == 1 then
@@ -139,32 +136,37 @@ local function release_children(entry, left)
   end
 end
 
--- A wide task costs one unit of the limit per this many dependencies.
+-- A task with more than MAX_EXACT_WAITS dependencies costs one unit of the limit per this many dependencies.
 local WAITS_PER_UNIT = 10
 
+-- Settle: updates the dependents of finished tasks, up to a limit. A task with no dependencies left becomes
+-- ready. A task whose dependency failed is cancelled unless it runs regardless, and this cascades to its own
+-- dependents. Also updates branches and releases children, each up to the same limit. Reports whether there is
+-- more to do.
+-- command: kind, limit
 local function settle(entry, command)
-  local left = command[2]
+  local remaining = command[2]
   flush()
-  descendants.settle(entry, left)
-  release_children(entry, left)
-  while left > 0 do
+  descendants.settle(entry, remaining)
+  release_children(entry, remaining)
+  while remaining > 0 do
     flush() -- include the waits and cancellations so far
     local head = redis.call("ZRANGE", SETTLING, 0, 0, "WITHSCORES")
     if #head == 0 then return end
     local awaited, completed = head[1], head[2] == "1"
     local has_wide = not completed and redis.call("EXISTS", DEPENDENTS .. awaited .. ON_FAILURE) == 1
     local key = DEPENDENTS .. awaited .. (has_wide and ON_FAILURE or "")
-    local done, cost = {}, 0
-    for i, id in ipairs(redis.call("ZRANGE", key, 0, left - 1)) do
-      if cost >= left then break end
+    local processed, cost = {}, 0
+    for i, id in ipairs(redis.call("ZRANGE", key, 0, remaining - 1)) do
+      if cost >= remaining then break end
       if tasks[id] == nil then load({ id }) end
       local count = tasks[id] and #options_of(tasks[id])[WAITS] or 0
-      done[i], cost = id, cost + (count > MAX_EXACT_WAITS and math.floor(count / WAITS_PER_UNIT) or 1)
+      processed[i], cost = id, cost + (count > MAX_EXACT_WAITS and math.floor(count / WAITS_PER_UNIT) or 1)
       settle_one(entry, id, awaited, completed)
     end
-    in_chunks("ZREM", key, done)
-    if cost < left and not has_wide then settled(entry, awaited) end
-    left = left - math.max(1, cost)
+    call_in_chunks("ZREM", key, processed)
+    if cost < remaining and not has_wide then mark_settled(entry, awaited) end
+    remaining = remaining - math.max(1, cost)
   end
   local rest = redis.call("ZRANGE", SETTLING, 0, 0)
   if #rest > 0 then report(entry, OUTCOME.SETTLING, rest[1]) end
@@ -174,13 +176,13 @@ transitions[33] = settle
 
 -- Keep: restores completed tasks that are missing. Only older releases propose it.
 -- command: kind, items (id, state, data or "", result or "")
-local function keep(entry, command)
+local function restore_completed(entry, command)
   local items = command[2]
   for i = 1, #items, 4 do
     local id = items[i]
     if not tasks[id] then
       tasks[id] = unpack_state(items[i + 1])
-      forget_needs(tasks[id])
+      clear_holds(tasks[id])
       if items[i + 2] ~= "" then redis.call("SET", DATA .. id, items[i + 2]) end
       if items[i + 3] ~= "" then redis.call("SET", RESULT_OF .. id, items[i + 3]) end
       touch(entry, id)
@@ -188,4 +190,4 @@ local function keep(entry, command)
   end
 end
 
-transitions[95], strides[95] = keep, 4
+transitions[95], strides[95] = restore_completed, 4

@@ -1,5 +1,5 @@
--- WriteVariables: conditional changes of variables, and notices for watchers. A variable is a kept key whose
--- value is {revision, text}, so it expires, and enters snapshots, as idempotency keys do.
+-- WriteVariables: conditional changes of variables, and notices for watchers. A variable is stored like an
+-- idempotency key (see kept-keys.lua), with the value {revision, text}, so it expires and is snapshotted likewise.
 -- command: kind, writes {id, queue, revision, {key, revision or -1 for any, …},
 --          {task or "", key, value or false, expiry, whether it keeps an earlier expiry, …}, {notice, …}}
 local WRITTEN, CONDITION_FAILED, NO_OWNER = 1, 2, 3 -- mesh.v1.VariableOutcome
@@ -33,14 +33,14 @@ local function write_variables(entry, _, queue, revision, conditions, changes, n
     if value then
       if keeps_expiry then until_ms = select(2, revision_of(key, at_ms)) or until_ms end
       redis.call("ZADD", VARIABLES, 0, key)
-      keep_key(key, { revision, value }, at_ms, until_ms)
+      store_key(key, { revision, value }, at_ms, until_ms)
     else
-      forget_key(key)
+      delete_key(key)
     end
   end
   -- In the event stream, a notice is a change without a status whose ID is the text.
   local source = { [STATUS] = 0, [ATTEMPTS] = 0, [WORKER] = "", [LANE] = "0:" .. queue, [DEFINITION] = "" }
-  for _, notice in ipairs(notices) do note(notice, source) end
+  for _, notice in ipairs(notices) do record_change(notice, source) end
   return WRITTEN
 end
 

@@ -8,7 +8,7 @@ local changed, is_changed = {}, {} -- ids in the order of their first change
 -- Below Lua's stack limit of 8000 values, and even so that pairs stay together.
 local MAX_ARGS = 6000
 
-local function in_chunks(command, key, list)
+local function call_in_chunks(command, key, list)
   for first = 1, #list, MAX_ARGS do
     redis.call(command, key, unpack(list, first, math.min(first + MAX_ARGS - 1, #list)))
   end
@@ -26,13 +26,13 @@ local function load(ids)
       if tasks[id] == nil then
         tasks[id] = value and unpack_state(value)
         stored_status[id] = value and tasks[id][STATUS] or nil
-        if dump and value then hold_image(id, value, tasks[id]) end
+        if dump and value then remember_original(id, value, tasks[id]) end
       end
     end
   end
 end
 
--- Like change, but emits no event for watchers.
+-- Marks a task to be written at the next flush, without an event for watchers.
 local function touch(entry, id)
   local state = tasks[id]
   state[CHANGED] = entry[1]
@@ -43,10 +43,10 @@ local function touch(entry, id)
   end
 end
 
--- Call once per transition, after the state has been updated.
-local function change(entry, id)
+-- Like touch, but also emits an event. Call it once per transition, after the state has been updated.
+local function mark_changed(entry, id)
   touch(entry, id)
-  note(id, tasks[id])
+  record_change(id, tasks[id])
 end
 
 -- Appends to a list that stores its length, because the # operator performs a search.
