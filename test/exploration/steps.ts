@@ -68,22 +68,22 @@ const once = (
 
 const FINISH_WRITE: Step = {
   cost: 0,
-  text: "has its oldest write on disk",
+  text: "persists its oldest write",
   take: (server, outcome) => server.finishWrite(outcome),
 };
 const CAMPAIGN = once("campaigns", "has waited for a leader long enough", (server, outcome) =>
   server.campaign(outcome),
 );
-const COMMAND = once("commands", "is given a command", (server, outcome) =>
+const COMMAND = once("commands", "receives a command", (server, outcome) =>
   server.propose(outcome),
 );
 const HEARTBEAT = once("heartbeats", "ticks as the leader", (server, outcome) =>
   server.tick(1, outcome),
 );
-const SILENCE = once("silences", "hears nothing for an election timeout", (server, outcome) =>
+const SILENCE = once("silences", "receives nothing for an election timeout", (server, outcome) =>
   server.tick(server.settings.electionTicks ?? 1, outcome),
 );
-const SNAPSHOT = once("snapshots", "takes a snapshot, and drops its log", (server, outcome) =>
+const SNAPSHOT = once("snapshots", "takes a snapshot and compacts its log", (server, outcome) =>
   server.compact(outcome),
 );
 
@@ -91,8 +91,8 @@ const crash = (kept: number, of: number): Step =>
   once(
     "crashes",
     of === 0
-      ? "crashes, and starts again"
-      : `crashes, and starts again with ${kept} of ${of} writes`,
+      ? "crashes and restarts"
+      : `crashes and restarts with ${kept} of ${of} writes`,
     (server, outcome) => server.crash(kept, outcome),
   );
 
@@ -100,13 +100,13 @@ const change = (changes: readonly MemberChange[]): Step => {
   const told = changes.map((each) =>
     each.kind === "remove" ? `remove ${each.id}` : `${each.kind} ${each.member.id}`,
   );
-  return once("membershipChanges", `is to change members: ${told.join()}`, (server, outcome) =>
+  return once("membershipChanges", `proposes a membership change: ${told.join()}`, (server, outcome) =>
     server.change(changes, outcome),
   );
 };
 
 const transfer = (to: NodeId): Step =>
-  once("transfers", `is to hand over to ${to}`, (server, outcome) => server.transfer(to, outcome));
+  once("transfers", `starts a leadership transfer to ${to}`, (server, outcome) => server.transfer(to, outcome));
 
 /**
  * A server with this many writes in flight accepts no input until one finishes. Otherwise each redelivered

@@ -91,7 +91,7 @@ export class StoredLog implements LogReader, DurableLog {
 
   entries(from: LogIndex, to: LogIndex): readonly Entry[] {
     if (to > this.lastIndex() + 1) {
-      throw new Violation("driver contract", `entry ${to - 1} asked for before it was persisted`);
+      throw new Violation("driver contract", `entry ${to - 1} was requested before it was persisted`);
     }
     const { entries, first } = this.content;
     return entries.slice(from - first, to - first);

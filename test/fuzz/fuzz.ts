@@ -26,7 +26,7 @@ export async function tryInput(target: OpenTarget, input: unknown): Promise<Erro
     return error instanceof Error ? error : new Error(String(error));
   }
   const ms = performance.now() - startedMs;
-  return ms > SLOW_MS ? new Error(`it took ${Math.round(ms)} ms`) : undefined;
+  return ms > SLOW_MS ? new Error(`the input took ${Math.round(ms)} ms`) : undefined;
 }
 
 /** @param enough called before each input with the count so far; true stops the run */

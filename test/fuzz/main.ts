@@ -50,7 +50,7 @@ for (const target of chosen) {
   const untilMs = performance.now() + (minutes * 60_000) / chosen.length;
   const enough = (inputs: number): boolean => inputs >= maxInputs || performance.now() > untilMs;
   const { inputs, findings } = await fuzz(target, seed, enough);
-  print(`${target.name}: ${inputs} inputs from seed ${seed}, ${findings.length} faults`);
+  print(`${target.name}: ${inputs} inputs from seed ${seed}, ${findings.length} failures`);
   for (const finding of findings) {
     faults += 1;
     const file = keep(target.name, finding);

@@ -154,7 +154,7 @@ describe("a gateway with tokens", () => {
     await send({ method: "POST", url: `${url}?secret=1`, headers: by(tokens.admin) });
     await send({ method: "POST", url, headers: by(reader) });
     await send({ method: "POST", url });
-    const lines = await waitFor("it is written", () => {
+    const lines = await waitFor("the audit log has all three entries", () => {
       const text = readFileSync(path.join(folder, "gateway.jsonl"), "utf8");
       const found = text.split("\n").filter((line) => line.includes("audited"));
       return found.length === 3 && found;

@@ -223,7 +223,7 @@ describe("a read that waits", () => {
     const answer = target.app.inject({ url: `/tasks/${id}?wait=6s` });
     const silent = await vi.waitFor(() => {
       const asked = target.nodes.find(({ reads }) => reads.length > 0);
-      if (asked === undefined) throw new Error("nobody is asked yet");
+      if (asked === undefined) throw new Error("no node has received the read yet");
       return asked;
     });
 

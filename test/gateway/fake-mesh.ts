@@ -124,7 +124,7 @@ export class FakeMesh {
   }
 
   async close(): Promise<void> {
-    this.stopping.abort(new Error("the test is over"));
+    this.stopping.abort(new Error("the test has finished"));
     this.app.server.closeAllConnections();
     await this.app.close();
     this.#client.stop();

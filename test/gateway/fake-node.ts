@@ -202,7 +202,7 @@ export class FakeNode {
       (task) => task.idempotencyKey === item.idempotencyKey,
     );
     const sentBefore = resend ? this.tasks.get(item.id) : undefined;
-    if (!resend && this.tasks.has(item.id)) throw new Error("a known id without resend");
+    if (!resend && this.tasks.has(item.id)) throw new Error("a duplicate id was submitted without the resend flag");
     const task = known ?? sentBefore ?? taskOf(item);
     const created = known === undefined && sentBefore === undefined;
     this.tasks.set(task.id, task);

@@ -40,7 +40,7 @@ describe("a POST without a body", () => {
     ["curl -X POST", {}],
     ["curl -d ''", { "content-type": "application/x-www-form-urlencoded", "content-length": "0" }],
     [
-      "fetch with an empty text",
+      "fetch with an empty string",
       { "content-type": "text/plain;charset=UTF-8", "content-length": "0" },
     ],
     ["Go's http.Post", { "content-type": "application/json", "content-length": "0" }],

@@ -159,7 +159,7 @@ describe("GET /tasks/{id}", () => {
   it("returns a finished task with its attempts", async () => {
     const id = await submitted();
     const before = mesh.tasks.get(id);
-    if (before === undefined) throw new Error("not kept");
+    if (before === undefined) throw new Error("the task was not stored");
     const ended: Task = {
       ...before,
       status: TaskStatus.DEAD,

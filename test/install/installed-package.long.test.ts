@@ -63,7 +63,7 @@ class Project {
     return new Project(user.directory(name), command, {
       TASKMESH_GATEWAY_PORT: String(gatewayPort),
       TASKMESH_GRPC_PORT: String(grpcPort),
-      // No no_proxy list names this address, as with nodes on other machines.
+      // This address is not in the no_proxy list, like the address of a node on another machine.
       TASKMESH_NODES_HOST: "127.0.0.2",
       TASKMESH_NODES: `127.0.0.2:${String(grpcPort)}`,
     });

@@ -1,4 +1,4 @@
-// What the commands do on a machine where something is missing or does not respond.
+// Tests the commands on a machine where a dependency is missing or does not respond.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import {

@@ -1,4 +1,4 @@
-// Writes scratch files for the lab's tests.
+// Writes solution files for the lab's tests.
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { packageRoot } from "../../src/bootstrap/setup.mjs";

@@ -120,7 +120,7 @@ describe.each(EXERCISES)("$name", ({ name }) => {
     expect(verdict).not.toMatchObject({ calls: 0 });
   });
 
-  test("an empty body fails", async () => {
+  test("an empty function body fails", async () => {
     const { property, trace } = await failureOf(withBodies(directory, name));
 
     expect(property.name).not.toBe("compilation");

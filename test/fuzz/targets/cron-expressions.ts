@@ -34,7 +34,7 @@ export const cronExpressions: FuzzTarget = {
     attempt: ({ cron, zone, afterMs }) => {
       const next = mayReject(() => nextOccurrence(cron, zone, afterMs), QueueError);
       if (next !== undefined && !(next > afterMs)) {
-        throw new Nonsense(`${next} does not follow ${afterMs}`);
+        throw new Nonsense(`the next occurrence ${next} is not after ${afterMs}`);
       }
     },
   }),

@@ -27,7 +27,7 @@ interface Input {
 
 export const dataFolders: FuzzTarget = {
   name: "disk",
-  about: "the files of a data folder",
+  about: "the files of a data directory",
   open: async (): Promise<OpenTarget<Input>> => {
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-fuzz-"));
     const [sound, spoilt] = [path.join(folder, "sound"), path.join(folder, "spoilt")];
@@ -44,7 +44,7 @@ export const dataFolders: FuzzTarget = {
         writeFileSync(path.join(spoilt, file), Buffer.from(bytes, "base64"));
         const found = await read(spoilt);
         if (found !== undefined && !written.join().startsWith(found.join())) {
-          throw new Nonsense(`${found.length} entries that nobody has written`);
+          throw new Nonsense(`the ${found.length} recovered entries are not a prefix of the written log`);
         }
       },
       close: () => {

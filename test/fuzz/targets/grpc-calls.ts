@@ -24,7 +24,7 @@ interface Input {
 
 export const grpcCalls: FuzzTarget = {
   name: "grpc",
-  about: "every method of a node that clients may call",
+  about: "the gRPC methods that clients may call",
   open: async (): Promise<OpenTarget<Input>> => {
     const { startMesh } = await import("../../support/start-mesh.js");
     const mesh = await startMesh({ nodes: 1 });

@@ -60,7 +60,7 @@ export const snapshotChunks: FuzzTarget = {
         const reopened = await SnapshotStore.open(nodeFileSystem, dir);
         const { meta } = reopened;
         await reopened.close();
-        if (meta?.index !== index) throw new Nonsense("another one after a restart");
+        if (meta?.index !== index) throw new Nonsense("a different snapshot is installed after a restart");
         rmSync(dir, { recursive: true });
       },
       close: () => {
@@ -137,7 +137,7 @@ async function receive(steps: readonly Step[], store: SnapshotStore): Promise<vo
     goOn();
   }
   while (waiting.length > 0) await writeNext();
-  if (server.disk.snapshot()?.index !== store.meta?.index) throw new Nonsense("they differ");
+  if (server.disk.snapshot()?.index !== store.meta?.index) throw new Nonsense("the simulated disk and the store hold different snapshots");
 }
 
 async function carryOut(write: Write, { core, disk }: Server, store: SnapshotStore): Promise<void> {

@@ -43,7 +43,7 @@ interface Input {
 
 export const snapshotContents: FuzzTarget = {
   name: "state",
-  about: "the content of snapshots, from a disk or a leader",
+  about: "snapshot contents from a disk or a leader",
   open: (): OpenTarget<Input> => {
     const types = new Map<string, DescMessage>();
     for (const one of loadProtoFiles()) if (one.kind === "message") types.set(one.name, one);
@@ -60,7 +60,7 @@ export const snapshotContents: FuzzTarget = {
         const before = imageOf(machine);
         const isTaken = await taken(machine.restore(META, pieces(content, pieceBytes)));
         const after = imageOf(machine);
-        if (!isTaken && after !== before) throw new Nonsense("a refused snapshot left its traces");
+        if (!isTaken && after !== before) throw new Nonsense("a rejected snapshot changed the state");
         await taken(readAll(redisContent(readFrames(pieces(content, pieceBytes)))));
       },
     };

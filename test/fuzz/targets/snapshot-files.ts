@@ -38,8 +38,8 @@ export const snapshotFiles: FuzzTarget = {
       const files = { ...nodeFileSystem, open: () => Promise.resolve(file) };
       try {
         const { meta } = await openSnapshot(files, "snapshot");
-        if (meta.checksum !== DESCRIPTION.checksum) throw new Nonsense("another content");
-        if (!Number.isSafeInteger(meta.index + meta.term)) throw new Nonsense("no place in a log");
+        if (meta.checksum !== DESCRIPTION.checksum) throw new Nonsense("the checksum differs from that of the written content");
+        if (!Number.isSafeInteger(meta.index + meta.term)) throw new Nonsense("the index or term is not a safe integer");
       } catch (error) {
         if (!(error instanceof LogCorrupt)) throw error;
       }
@@ -75,7 +75,7 @@ function sparseFile(emptyBytes: number, bytes: Buffer): OpenFile {
     return length;
   };
   const refuse = (): never => {
-    throw new Nonsense("a snapshot is changed by being read");
+    throw new Nonsense("reading a snapshot modified its file");
   };
   return {
     sizeBytes,

@@ -33,15 +33,15 @@ export function differenceFrom({
     const isKnown = errorsOf(method, described).some(
       (code) => code === body.code && ERRORS[code].status === status,
     );
-    if (!isKnown) return `${call} is not described to end with ${status} ${body.code}`;
+    if (!isKnown) return `${call} does not document the error ${status} ${body.code}`;
     return unlike(problem, body, call);
   }
   const { statuses = { 200: "" }, response: answer, text: other } = described;
-  if (!(status in statuses)) return `${call} is not described to answer ${status}`;
+  if (!(status in statuses)) return `${call} does not document the status ${status}`;
   if (mediaType === "application/json" && answer !== undefined) {
     return unlike(answer, JSON.parse(text), call);
   }
-  return other?.mediaType === mediaType ? undefined : `${call} is not described as ${mediaType}`;
+  return other?.mediaType === mediaType ? undefined : `${call} does not document the media type ${mediaType}`;
 }
 
 /** An undocumented field is also a mismatch. */

@@ -10,7 +10,7 @@ import { LearnerError, probe } from "./probe.js";
 import { property, propertyOf, PropertyViolation } from "./properties.js";
 import { type Failure, failure, type Verdict } from "./verdict.js";
 
-const NO_VIOLATION = "No other property broke in these runs, but a result was wrong.";
+const NO_VIOLATION = "No other property was violated in these runs, but a result was wrong.";
 const CONSOLE_METHODS = ["log", "info", "debug", "warn", "error"] as const;
 
 /**

@@ -18,7 +18,7 @@ const MEANINGS = {
   liveness: "Once the faults are healed, the cluster makes progress.",
   "leader stability": "A server that reconnects does not depose a working leader.",
   "lease safety": "A worker's lease expires before the leader may reassign its tasks.",
-  fencing: "Only a task's current attempt can end it.",
+  fencing: "Only a task's current attempt can finish it.",
   "core invariant": "The Raft core never reaches a state that the protocol rules out.",
   contract: "Your code returns what the comment above it specifies.",
   compilation: "Your file must compile, load and keep its exports.",
