@@ -159,7 +159,7 @@ export class RegistryWriter {
   }
 
   #beatInBackground(): void {
-    // Rejections are handled in beat().
+    // `#beat` handles its own failures.
     void this.#beats.run();
   }
 

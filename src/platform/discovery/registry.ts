@@ -1,5 +1,5 @@
-// Entry point to a mesh's registry, held by the composition root. It owns the connections and the watch, and
-// gives nodes the writer and bootstrap.
+// The entry point to a mesh's registry. It owns the Redis connections and the watch, creates a node's registry
+// writer, and runs the bootstrap of a new mesh.
 import { setTimeout as sleep } from "node:timers/promises";
 import { RedisConnection, type RedisConnectionOptions } from "../redis/connection.js";
 import { keyPrefix } from "../redis/endpoint.js";
@@ -31,7 +31,7 @@ export interface RegistryOptions {
   readonly heartbeatMs?: number;
   /** Default 2,500. */
   readonly refreshMs?: number;
-  /** How long a record may be missing before it counts as gone. Default 1,600. */
+  /** How long a record may be missing before it counts as removed. Default 1,600. */
   readonly missingGraceMs?: number;
 }
 
@@ -109,7 +109,8 @@ export class Registry {
   }
 
   /**
-   * See startTurn. Refreshes the watch, so that it reflects the previous lock holder's writes.
+   * Acquires the node ID's startup lock, then refreshes the watch so that it reflects the previous lock
+   * holder's writes.
    * @param needsRedis whether the node has no log yet
    */
   async startTurn(

@@ -137,7 +137,7 @@ export class RedisConnection {
     reason ??= await check?.(this.client).catch(() => undefined);
     if (!isCurrent()) return;
     this.#become({ connected: reason === undefined, error: reason });
-    // #tryAgain reconnects.
+    // `#tryAgain` reconnects.
     if (reason !== undefined) this.client.disconnect();
   }
 

@@ -69,7 +69,7 @@ export function describeEndpoint(endpoint: RedisEndpoint): string {
 function hostPort(sentinel: string | HostPort): HostPort {
   if (typeof sentinel !== "string") return sentinel;
   const parsed = parseHostPort(sentinel);
-  if (parsed === undefined) throw new Error(`${sentinel} got past the check of the configuration`);
+  if (parsed === undefined) throw new Error(`${sentinel} is not a valid sentinel address but passed config validation`);
   return parsed;
 }
 

@@ -7,7 +7,7 @@ import { messagingAttributes, spanAttribute, type Tracing } from "./tracing.js";
 import { formatTraceparent } from "./trace-context.js";
 import { carrierOf, contextOf } from "./propagation.js";
 
-/** Signals that a caller has given up. An AbortSignal or a cheaper equivalent. */
+/** Signals that a caller has aborted. An AbortSignal or a cheaper equivalent. */
 export interface GivenUp extends Pick<AbortSignal, "aborted" | "reason"> {
   /** Reports the delivery stage of the caller's items. */
   reached?(stage: DeliveryStage): void;
@@ -16,7 +16,7 @@ export interface GivenUp extends Pick<AbortSignal, "aborted" | "reason"> {
 /** "connecting": in a call that is looking for a node. "returned": the node that received it did nothing. */
 export type DeliveryStage = "waiting" | "connecting" | "sent" | "returned";
 
-/** Submits one task. If the caller gives up first, the task is not sent unless it is already in flight. */
+/** Submits one task. If the caller aborts first, the task is not sent unless it is already in flight. */
 export type Submit = (item: SubmitTaskRequest, caller?: GivenUp) => Promise<SubmitTaskResponse>;
 
 type SentTask = Pick<TaskDefinition, "id" | "type" | "queue">;

@@ -50,7 +50,7 @@ export const spanAttribute = {
 /**
  * Attributes of every span that sends or processes a task.
  *
- * @param queue empty if the mesh was to choose the queue and did not get that far
+ * @param queue empty if the submission named no queue and failed before the mesh chose one
  */
 export function messagingAttributes(operation: "send" | "process", queue: string) {
   return {

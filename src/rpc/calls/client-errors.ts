@@ -48,7 +48,7 @@ export type ErrorCode = keyof typeof REMEDIES;
 export interface ErrorDetails {
   /** The invalid field. */
   readonly field?: string | undefined;
-  /** When to try again, in milliseconds. */
+  /** Suggested retry delay in milliseconds. */
   readonly retryAfterMs?: number | undefined;
   readonly cause?: unknown;
 }

@@ -129,7 +129,10 @@ export class LeaderTracker {
     );
   }
 
-  /** Rejects unless the node names a leader in time. A late response still counts, for its slack. */
+  /**
+   * Rejects unless the node reports a leader in time. A late response is still used, so that `slackMs` is
+   * updated.
+   */
   #askNode(address: string): Promise<void> {
     const node = { peer: this.#pool.at(address), address };
     const timeoutMs = LEADER_LOOK_MS + this.#slackMs;

@@ -60,11 +60,13 @@ export type CallOverrides<Request, Response> = CallLimits &
 
 interface Progress {
   sentBefore: boolean;
-  /** The last attempt was cut off, perhaps because a proxy limits the size of a stream. */
+  /** The last attempt was interrupted, perhaps because a proxy limits the size of a stream. */
   wasCut: boolean;
 }
 
-/** The time for a response that has begun to arrive: a full page of 8 MiB at 1 Mbit/s. */
+/**
+ * The time allowed for a response that has begun to arrive. It is enough for a full page of 8 MiB at 1 Mbit/s.
+ */
 const DOWNLOAD_MS = 70_000;
 
 const NO_NODE_KNOWN: CallFailure = { kind: "not-done", problem: undefined, error: undefined };
@@ -147,7 +149,8 @@ export class MeshCaller {
       attempt: (attempts) => {
         const attempt = () => this.#attempt(operation, attempts, progress);
         if (operation.stream === undefined || attempts.lostResponses < 2) return attempt();
-        // A proxy may be closing the connection for its total size. One call at a time gets through.
+        // A proxy may be closing the connection because of the total bytes sent on it. Resend one call at a
+        // time, so that each gets through.
         const resend = this.#lastResend.then(attempt);
         this.#lastResend = resend.catch(() => undefined);
         return resend;
@@ -248,7 +251,10 @@ export class MeshCaller {
   }
 }
 
-/** Cancels a unary call unless its response begins in time. A large one may then take long on a slow link. */
+/**
+ * Cancels a unary call unless its response starts to arrive in time. A large response may then take longer on a
+ * slow link.
+ */
 function beginningWithin<Request, Response>(
   timeoutMs: number,
   stub: PeerStub<Request, Response>,

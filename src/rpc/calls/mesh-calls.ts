@@ -74,7 +74,7 @@ export class MeshCalls {
   readonly #caller: MeshCaller;
   readonly #taskWatch: TaskWatch;
   readonly #newId = taskIds();
-  /** The leader serves senders in turn, so large batches cannot delay small writes. */
+  /** The leader serves senders round-robin, so large batches cannot delay small writes. */
   readonly #interactive: Lane;
   readonly #bulk: Lane;
   /** Admits large batches one at a time, as the leader accepts the earlier ones. */
@@ -126,7 +126,9 @@ export class MeshCalls {
     return this.#inTurn(scans === true ? this.#scanSlots : this.#readSlots, limits, invoke);
   }
 
-  /** Reads wait here, where they cost the mesh nothing and their deadline is not yet running. */
+  /**
+   * Runs a read once a slot is free. While it waits, it costs the mesh nothing and its timeout has not started.
+   */
   async #inTurn<T>(
     slots: WeightedSemaphore,
     { retryForMs = this.#parts.retryForMs, signal }: CallLimits = {},

@@ -20,7 +20,10 @@ export interface MeshClientOptions {
   readonly links?: OwnLinks | undefined;
   /** Set if submissions are traced. */
   readonly spans?: SubmissionTracing | undefined;
-  /** Credentials for nodes. A function is not called before the directory names one. Default: no TLS. */
+  /**
+   * Credentials for connections to nodes. If it is a function, it is not called until the directory lists a
+   * node. Default: no TLS.
+   */
   readonly channel?: ClientPoolOptions["credentials"];
 }
 

@@ -32,7 +32,7 @@ export function hasEach(...names: readonly string[]): (value: unknown) => boolea
     isObject(value) && names.every((name) => (Reflect.get(value, name) ?? null) !== null);
 }
 
-/** Returns a predicate for strings that are keys of `words`. */
+/** Returns a predicate for strings that are keys of the given object. */
 export function isOneOf(words: object): (value: unknown) => boolean {
   return (value) => isText(value) && Object.hasOwn(words, value);
 }

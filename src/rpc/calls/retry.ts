@@ -40,7 +40,7 @@ export type RetryOutcome<Response> =
   | { readonly kind: "gave-up"; readonly last: CallFailure };
 
 /** Makes p-retry try again. */
-const AGAIN = new Error("the call is retried");
+const AGAIN = new Error("the call must be retried");
 
 /** Rejects only with what `attempt` throws, or with the reason of the signal. */
 export async function retryCall<Response>(

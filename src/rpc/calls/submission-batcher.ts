@@ -71,8 +71,8 @@ function encodedBytesOf(item: SubmitTaskRequest): number {
 }
 
 /**
- * The returned function rejects with MeshRefusal if the whole call fails. An item whose caller
- * gives up before it is delivered is left out, because that caller reports it as not accepted.
+ * The returned function rejects with `MeshRefusal` if the whole call fails. An item whose caller aborts before
+ * it is delivered is left out, because that caller reports it as not accepted.
  */
 export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): SendBatch {
   const stub = stubOf("submitTasks");
@@ -89,7 +89,7 @@ export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): Sen
         stream: (peer) => peer.submissions,
         request: (sentBefore) => {
           if (deliveries === 0) items = items.filter((item) => !trackers.get(item)?.aborted);
-          if (items.length === 0) throw new Error("every caller has given up");
+          if (items.length === 0) throw new Error("every caller has aborted");
           const resend = sentBefore || mayBeKnown;
           return { items, resend, expiresAtMs, brief: true, withoutData: true, sender };
         },

@@ -51,8 +51,8 @@ function mayBeOf(item: SubmitTaskRequest, { task, created }: SubmitTaskResponse)
 }
 
 /**
- * Reconstructs a new task that the leader reported only as like an earlier one. The differing fields come from
- * the request.
+ * Reconstructs a new task that the leader abbreviated as a reference to an earlier result (`like`). The fields
+ * that differ come from the request.
  */
 function likeTask(
   { task, created, index }: SubmitTaskResponse,
@@ -91,7 +91,7 @@ function senseless(what: string): SubmitOutcome {
   return { $case: "failed", error: unavailable("outcome_unknown", message) };
 }
 
-// A batch submission has one promise, with an outcome for each item.
+// Batch submissions return one promise that holds an outcome for each item.
 
 export type SubmitOutcome =
   | { readonly $case: "submitted"; readonly value: SubmitTaskResponse }
