@@ -72,7 +72,10 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     return { running, lines };
   }
 
-  /** Returns the data of the type's tasks, in the order in which they start. */
+  /**
+   * Starts a worker for the type. Returns an array that collects the data of its tasks in the order in which
+   * they start.
+   */
   async function record(type: string): Promise<unknown[]> {
     const seen: unknown[] = [];
     const handlers = { [type]: ({ data }: { data: unknown }) => void seen.push(data) };
@@ -302,7 +305,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     expect(await client.get(id)).toMatchObject({ data: "original" });
   });
 
-  describe("the helper", () => {
+  describe("createOutbox", () => {
     const tasks = defineTasks({
       process: task({ data: z.object({ text: z.string() }), queue: "helpers" }),
     });
@@ -362,7 +365,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       expect(await stored()).toEqual([]);
     });
 
-    test("works without pg in both module formats, and the relay says what to install", async () => {
+    test("works without pg in both module formats, and the relay reports what to install", async () => {
       const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-outbox-"));
       onTestFinished(() => rmSync(folder, { recursive: true }));
       for (const file of ["package.json", "dist/sdk"]) {
@@ -395,7 +398,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     await drained();
   });
 
-  describe("the command", () => {
+  describe("the outbox command", () => {
     test("init creates the table, can run again, and prints its SQL", async () => {
       await pool.query("CREATE DATABASE fresh");
       const url = `${postgres.url}/fresh`;
@@ -449,7 +452,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       const exit = ended(child);
       const scrape = async () => (await fetch(`http://127.0.0.1:${port}/metrics`)).text();
       try {
-        expect(await waitFor("it serves metrics", scrape)).toContain("database_up 0\n");
+        expect(await waitFor("the relay serves metrics", scrape)).toContain("database_up 0\n");
       } finally {
         await postgres.restart();
       }

@@ -11,7 +11,10 @@ const PROGRAM = "/usr/sbin/pgbouncer";
 
 export const hasPooler = existsSync(PROGRAM);
 
-/** Returns the database's URL through a pooler, which stops with the test and may not be listening yet. */
+/**
+ * Starts a pooler that stops with the test, and returns the database's URL through it. The pooler may not be
+ * listening yet.
+ */
 export async function pooled(databaseUrl: string): Promise<string> {
   const url = new URL(databaseUrl);
   const [port = 0] = await freePorts(1);

@@ -98,7 +98,7 @@ describe("node processes", { timeout: 90_000 }, () => {
       await mesh.signal(signal);
 
       const isOver = () => family.every((pid) => !isAlive(pid));
-      await waitFor(`all have ended after ${signal}`, isOver, 30_000);
+      await waitFor(`all processes have exited after ${signal}`, isOver, 30_000);
       if (signal === "SIGINT") await mesh.startAgain();
     }
   });

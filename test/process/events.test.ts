@@ -23,7 +23,7 @@ describe("the event stream", { timeout: 120_000 }, () => {
 
   test("has every change once and in order while nodes, the gateway and Redis are killed", async () => {
     const client = new EventClient(`${mesh.http.url}/events?type=process`);
-    await waitFor("the events are open", () => client.isOpen);
+    await waitFor("the event stream is open", () => client.isOpen);
     const loads: Load[] = [];
     const load = async (queue: string): Promise<void> => {
       loads.push({ queue, ids: await submit(queue) });
@@ -42,7 +42,7 @@ describe("the event stream", { timeout: 120_000 }, () => {
 
     const acknowledged = loads.flatMap(({ ids }) => ids);
     const ends = (): number => client.told.filter(({ status }) => status === "completed").length;
-    await waitFor("the client has heard of every end", () => ends() >= acknowledged.length);
+    await waitFor("the client has received every completion", () => ends() >= acknowledged.length);
     client.close();
     const places = client.told.map(({ at }) => at);
     expect(client.resets).toBe(0);
@@ -60,9 +60,9 @@ describe("the event stream", { timeout: 120_000 }, () => {
 
   test("continues if Redis is flushed and the gateway and leader are killed before it is restored", async () => {
     const client = new EventClient(`${mesh.http.url}/events?type=process`);
-    await waitFor("the events are open", () => client.isOpen);
+    await waitFor("the event stream is open", () => client.isOpen);
     const before = await submit("before");
-    await waitFor("events are told", () => client.told.length > 0);
+    await waitFor("the client has received an event", () => client.told.length > 0);
     const redis = new Redis(mesh.redis().url);
     const leader = mesh.nodePid(await mesh.leaderId());
 
@@ -73,7 +73,7 @@ describe("the event stream", { timeout: 120_000 }, () => {
 
     const after = await submit("after");
     const isTold = (id: string): boolean => client.statusesOf(id).includes("completed");
-    await waitFor("the client has heard of every end that came after", () => after.every(isTold));
+    await waitFor("the client has received the completion of every later task", () => after.every(isTold));
     client.close();
     // After a reset, events that were lost with Redis are not resent.
     if (client.resets === 0) expect(before.filter((id) => !isTold(id))).toEqual([]);

@@ -43,7 +43,7 @@ async function running(count: number, ms: number): Promise<string[]> {
     Array.from({ length: count }, () => mesh.http.submit({ type: "hold", data: { ms } })),
   );
   const ids = tasks.map(({ id }) => id);
-  await waitFor("all of them run", () => ids.every((id) => journal.of(id, "started").length > 0));
+  await waitFor("all tasks have started", () => ids.every((id) => journal.of(id, "started").length > 0));
   return ids;
 }
 
@@ -78,13 +78,13 @@ describe("an external worker", { timeout: 120_000 }, () => {
     await attach("heir", [address]);
 
     frozen.signal("SIGSTOP");
-    await waitFor("another one runs them", () =>
+    await waitFor("another worker has started the tasks", () =>
       ids.every((id) => journal.of(id, "started").length > 1),
     );
     frozen.signal("SIGCONT");
 
     for (const id of ids) {
-      await waitFor("it was told to stop", () => journal.of(id, "aborted").length > 0);
+      await waitFor("the handler is aborted", () => journal.of(id, "aborted").length > 0);
     }
     await expectOneEndEach(ids);
   });
@@ -97,7 +97,7 @@ describe("an external worker", { timeout: 120_000 }, () => {
     process.kill(mesh.nodePid(leader), "SIGKILL");
 
     await expectOneEndEach(ids);
-    await waitFor("it takes work again", async () => {
+    await waitFor("the worker is active again", async () => {
       const found = (await mesh.http.workers()).find(({ id }) => id === worker.id);
       return found?.state === "active";
     });
@@ -110,7 +110,7 @@ describe("an external worker", { timeout: 120_000 }, () => {
     const ids = await running(2, 2 * LEASE_MS);
 
     process.kill(mesh.nodePid(node), "SIGSTOP");
-    await waitFor("another node has it", async () => {
+    await waitFor("the worker is attached to another node", async () => {
       const found = (await mesh.http.workers()).find(({ id }) => id === worker.id);
       return found?.state === "active" && found.attachedBy !== node;
     });

@@ -33,7 +33,7 @@ describe("a handler that blocks the event loop", { timeout: 60_000 }, () => {
     const blocks = { type: "block", data: { ms: BLOCK_MS } };
     const tasks = await Promise.all(Array.from({ length: 3 }, () => mesh.http.submit(blocks)));
     for (const { id } of tasks) {
-      await waitFor("it is started", () => journal.of(id, "started").length > 0);
+      await waitFor("the task has started", () => journal.of(id, "started").length > 0);
     }
 
     const sleeping = await mesh.http.submit({ type: "sleep", data: { ms: 1 } });
@@ -49,7 +49,7 @@ describe("a handler that blocks the event loop", { timeout: 60_000 }, () => {
       ]);
     }
     expect(await term()).toBe(before);
-    const named = await waitFor("its type is named", async () => {
+    const named = await waitFor("the blocking type is reported", async () => {
       const workers = await mesh.http.workers();
       return workers.flatMap(({ blockingTypes }) => blockingTypes)[0];
     });
@@ -68,7 +68,7 @@ describe("a handler that exits its host", { timeout: 60_000 }, () => {
       backoff: { type: "fixed", delayMs: 0 },
     });
 
-    const reasons = await waitFor("health says so", async () => {
+    const reasons = await waitFor("health is degraded", async () => {
       const { status, reasons } = await mesh.http.expectOk<HealthView>("GET", "/health");
       return status === "degraded" && reasons;
     });

@@ -44,7 +44,7 @@ afterAll(async () => {
 /** Waits until every process accepts tasks and one more task has finished. */
 async function recovered() {
   await waitFor(
-    "every process takes tasks",
+    "every process accepts tasks",
     async () => {
       const active = (await mesh.http.workers()).filter(({ state }) => state === "active");
       const pids = [...nodePids(), ...workers.map(({ pid }) => pid)];

@@ -180,7 +180,7 @@ describe("behind a path prefix", () => {
       await exited;
     });
     const proxy = new MeshHttp(`http://127.0.0.1:${port}/queue`);
-    await waitFor("nginx listens", () => proxy.cluster().catch(() => undefined));
+    await waitFor("nginx is listening", () => proxy.cluster().catch(() => undefined));
 
     const { headers, body } = await proxy.call<TaskView>("POST", "/tasks", task);
     expect(headers.get("location")).toBe(`/queue/tasks/${body.id}`);

@@ -26,7 +26,7 @@ test("a killed leader is replaced before the election timeout", async () => {
   process.kill(mesh.nodePid(killed), "SIGKILL");
 
   const successor = await waitFor(
-    "another node leads",
+    "another node is the leader",
     async () => {
       const { leader } = await mesh.http.cluster();
       return leader !== null && leader.id !== killed && leader.id;

@@ -121,18 +121,18 @@ describe("a frozen node", { timeout: 60_000 }, () => {
   test("loses its task, aborts the handler when it resumes, and has its late result rejected", async () => {
     await mesh.whole();
     const { id } = await mesh.http.submit({ type: "stubborn", data: { ms: 5_000 } });
-    const first = await waitFor("it is started", () => journal.of(id, "started")[0]);
+    const first = await waitFor("the task has started", () => journal.of(id, "started")[0]);
     const { workerId } = await mesh.http.task(id);
 
     process.kill(first.pid, "SIGSTOP");
-    const second = await waitFor("another node starts it", () =>
+    const second = await waitFor("another node starts the task", () =>
       journal.of(id, "started").find(({ pid }) => pid !== first.pid),
     );
     process.kill(first.pid, "SIGCONT");
 
-    const aborted = await waitFor("its handler is told", () => journal.of(id, "aborted")[0]);
+    const aborted = await waitFor("the first handler is aborted", () => journal.of(id, "aborted")[0]);
     expect(aborted).toMatchObject({ pid: first.pid, fence: first.fence });
-    await waitFor("both handlers have ended", () => journal.of(id, "ended").length === 2);
+    await waitFor("both handlers have finished", () => journal.of(id, "ended").length === 2);
     const task = await mesh.http.ended(id);
     expect(task).toMatchObject({ status: "completed", fence: second.fence });
     expect(task.result).toEqual({ pid: second.pid });

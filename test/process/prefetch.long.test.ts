@@ -110,7 +110,7 @@ test("tasks behind a handler that blocks are returned without a trace, and run i
 test("a frozen worker starts no prefetched task after a pause, and shows one running task", async () => {
   const worker = await attach("hold");
   await waitFor(
-    "it is frozen with prefetched tasks",
+    "the worker is frozen with prefetched tasks",
     async () => {
       if ((await count("hold", "pending")) === 0) await submit("hold", 300, () => ({ ms: 5 }));
       if ((await count("hold", "running")) < 4) return false;
@@ -157,7 +157,7 @@ test.each(["pause", "cancel"])(
     await attach("block", 10);
     const ids = await submit("block", 10, () => ({ ms: 180 }), queue);
     await waitFor(
-      "one has started",
+      "a task has started",
       () => ids.some((id) => journal.starts().has(id)),
       WAIT_LIMIT_MS,
     );
@@ -175,7 +175,7 @@ test("a frozen worker starts no assigned task after a pause, and returns them wi
   const ids: string[] = [];
   // The leader assigns nothing to a worker that has been silent for a second.
   await waitFor(
-    "it is frozen with tasks in its socket",
+    "the worker is frozen with unread tasks in its socket",
     async () => {
       worker.signal("SIGSTOP");
       ids.push(...(await submit("note", 10)));
@@ -238,7 +238,7 @@ test.each(["timeout", "cancel"])(
     if (cause === "cancel") await mesh.http.expectOk("DELETE", `/tasks/${id}`);
     await aborted.promise;
     await post("other key", "b");
-    await waitFor("another key has run", () => writes.includes("other key"), WAIT_LIMIT_MS);
+    await waitFor("the task with another key has run", () => writes.includes("other key"), WAIT_LIMIT_MS);
     mayReturn.resolve(undefined);
     await reaches(queue, "completed", 2);
 

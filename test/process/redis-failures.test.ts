@@ -27,7 +27,7 @@ class SteadySubmitter {
     this.#running = this.#run();
   }
 
-  /** Resolves when `count` more are acknowledged. */
+  /** Resolves when `count` more tasks are acknowledged. */
   async acknowledges(count: number): Promise<void> {
     const enough = this.acknowledged.length + count;
     await waitFor(
@@ -81,7 +81,7 @@ describe("the Redis that up starts", { timeout: 90_000 }, () => {
     const before = mesh.redis().pid;
 
     process.kill(before, "SIGKILL");
-    await waitFor("another Redis runs", () => mesh.redis().pid !== before);
+    await waitFor("Redis has restarted", () => mesh.redis().pid !== before);
     await submitter.acknowledges(50);
     await redisConnected(mesh, true);
     await submitter.acknowledges(50);
@@ -104,7 +104,7 @@ describe("the Redis that up starts", { timeout: 90_000 }, () => {
     redis.disconnect();
 
     const ids = [...slow, later].map(({ id }) => id);
-    await waitFor("all of them are completed", async () => {
+    await waitFor("all tasks are completed", async () => {
       const completed = await mesh.http.tasksOf("wiped", "completed");
       const done = new Set(completed.map(({ id }) => id));
       return ids.every((id) => done.has(id));
@@ -114,7 +114,7 @@ describe("the Redis that up starts", { timeout: 90_000 }, () => {
   test("can lose its data folder with a large backlog, and every task still runs", async () => {
     await mesh.http.expectOk("POST", "/queues/deleted/pause");
     const ids = await submitLoad(mesh.http, { count: PENDING, queue: "deleted", type: "process" });
-    await waitFor("all of them wait", async () => (await mesh.http.counts()).pending === PENDING);
+    await waitFor("all tasks are pending", async () => (await mesh.http.counts()).pending === PENDING);
     const before = mesh.redis().pid;
 
     // Deleted files remain open in the running process, so kill it too.
@@ -122,9 +122,9 @@ describe("the Redis that up starts", { timeout: 90_000 }, () => {
     rmSync(files, { recursive: true, force: true, maxRetries: 5 });
     process.kill(before, "SIGKILL");
     const killedAtMs = performance.now();
-    await waitFor("another Redis runs", () => mesh.redis().pid !== before);
+    await waitFor("Redis has restarted", () => mesh.redis().pid !== before);
     const startedAtMs = performance.now();
-    await waitFor("it is rebuilt", async () => (await mesh.http.counts()).pending === PENDING);
+    await waitFor("the queue in Redis is rebuilt", async () => (await mesh.http.counts()).pending === PENDING);
     const [downMs, rebuildMs] = [startedAtMs - killedAtMs, performance.now() - startedAtMs];
     const text = `another Redis after ${downMs.toFixed()} ms, ${PENDING} tasks in it after ${rebuildMs.toFixed()} ms`;
     if (process.env["PENDING_TASKS"] !== undefined) process.stdout.write(`${text}\n`);
@@ -143,7 +143,7 @@ describe("the Redis that up starts", { timeout: 90_000 }, () => {
     await redis.flushall();
     redis.disconnect();
 
-    await waitFor("the counts are as before", async () => {
+    await waitFor("the task counts are restored", async () => {
       const now = await mesh.http.counts();
       return now.completed === counts.completed && now;
     });

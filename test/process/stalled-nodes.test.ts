@@ -37,7 +37,7 @@ describe("a node that is frozen for longer than the lease", { timeout: 60_000 },
       tasks
         .map(({ id }) => id)
         .filter((id) => journal.of(id, "started").some((line) => line.pid === pid));
-    const { follower, pid, its } = await waitFor("a follower runs some of them", () =>
+    const { follower, pid, its } = await waitFor("a follower runs some of the tasks", () =>
       mesh.nodeIds
         .filter((id) => id !== leader)
         .map((id) => ({ follower: id, pid: mesh.nodePid(id) }))
@@ -48,13 +48,13 @@ describe("a node that is frozen for longer than the lease", { timeout: 60_000 },
       (await mesh.http.workers()).find(({ id }) => id === follower)?.reachability;
 
     process.kill(pid, "SIGSTOP");
-    await waitFor("nobody reaches it", async () => (await reachability()) === "none");
+    await waitFor("the follower is unreachable", async () => (await reachability()) === "none");
     for (const id of its) {
-      await waitFor("another node starts it", () => journal.of(id, "started").length > 1);
+      await waitFor("another node starts the task", () => journal.of(id, "started").length > 1);
     }
     process.kill(pid, "SIGCONT");
 
-    await waitFor("it is heard of again", async () => (await reachability()) === "direct");
+    await waitFor("the follower is reachable again", async () => (await reachability()) === "direct");
     for (const id of its) {
       const [taken] = (await mesh.http.ended(id)).history;
       expect(["lapsed", "lost"]).toContain(taken?.outcome);

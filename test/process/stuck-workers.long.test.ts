@@ -32,7 +32,7 @@ const read = async (path: string): Promise<string> =>
   JSON.stringify((await mesh.http.call("GET", path)).body);
 const explained = (id: string, code: string): Promise<unknown> =>
   waitFor(
-    `why reports ${code}`,
+    `the task's explanation includes ${code}`,
     async () => (await read(`/tasks/${id}/why`)).includes(`"${code}"`),
     30_000,
   );
@@ -68,12 +68,12 @@ test("a blocked worker returns unstarted tasks, takes no more and is reported", 
 
   await explained(blocker.id, "worker_stuck");
   await waitFor(
-    "it is returned",
+    "the unstarted task is pending again",
     async () => (await mesh.http.task(timed.id)).status === "pending",
   );
   await explained(timed.id, "worker_stuck");
   await measured("taskmesh_workers_stuck 1");
-  await waitFor("health names it", async () =>
+  await waitFor("health names the stuck worker", async () =>
     (await read("/health")).includes(`worker ${stuck.id}: the event loop`),
   );
 
@@ -102,11 +102,11 @@ test("a frozen worker is reported as silent, not stuck, and keeps its task", asy
   await explained(id, "worker_silent");
   await measured("taskmesh_workers_silent 1");
   await waitFor(
-    "it has been frozen for over 3 s",
+    "the worker has been frozen for over 3 s",
     async () => ((await releaseInMs()) ?? Infinity) < 34_000,
   );
   frozen.signal("SIGCONT");
-  await waitFor("it responds again", async () => (await releaseInMs()) === undefined);
+  await waitFor("the worker responds again", async () => (await releaseInMs()) === undefined);
 
   expect(await mesh.http.task(id)).toMatchObject({ status: "running", history: [] });
   await frozen.close();

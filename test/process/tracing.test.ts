@@ -48,11 +48,11 @@ test("a task whose node is killed has one trace, with the lost attempt and the n
   await waitFor("the handler has started", () => existsSync(path.join(folder, `${id}.first`)));
 
   process.kill(mesh.nodePid(lost.workerId ?? ""), "SIGKILL");
-  const done = await waitFor("another node has run it", async () => {
+  const done = await waitFor("another node has completed the task", async () => {
     const found = await mesh.http.task(id);
     return found.status === "completed" && found;
   });
-  await waitFor("its last span has come", () =>
+  await waitFor("the last span has arrived", () =>
     inTrace("redis apply").some(({ attributes }) =>
       String(attributes["taskmesh.commands"]).includes("finish"),
     ),
@@ -66,7 +66,7 @@ test("a task whose node is killed has one trace, with the lost attempt and the n
     "messaging.operation.type": "send",
     "messaging.message.id": id,
   });
-  const attempts = await waitFor("both attempts are told", () => {
+  const attempts = await waitFor("the spans of both attempts have arrived", () => {
     const found = inTrace("process default");
     return found.length >= 2 && found;
   });
@@ -90,7 +90,7 @@ test("a task whose node is killed has one trace, with the lost attempt and the n
       false,
     ],
   ]);
-  const [card] = await waitFor("the handler's own span has come", () => {
+  const [card] = await waitFor("the handler's own span has arrived", () => {
     const found = inTrace("charge card");
     return found.length > 0 && found;
   });

@@ -28,7 +28,7 @@ describe("a new user's first calls", () => {
   });
 
   test("health is healthy and names the leader", async () => {
-    const health = await waitFor("all nodes are seen", async () => {
+    const health = await waitFor("all three nodes are active", async () => {
       const { status, body } = await mesh.http.call<HealthView>("GET", "/health");
       return status === 200 && body.status === "healthy" && body.workers.active === 3 && body;
     });
@@ -87,7 +87,7 @@ describe("stopping up", () => {
 
     await mesh.signal("SIGKILL");
 
-    await waitFor("all children are gone", () => !family.some(({ pid }) => isRunning(pid)));
+    await waitFor("all child processes have exited", () => !family.some(({ pid }) => isRunning(pid)));
   });
 
   test("a restart after kill -9 keeps acknowledged tasks", async () => {

@@ -99,7 +99,7 @@ async function end(name: string): Promise<void> {
 
 const whole = (): Promise<unknown> =>
   waitFor(
-    "three nodes take work",
+    "three nodes are active",
     async () => {
       const workers = await http.workers();
       return workers.filter(({ state }) => state === "active").length === IDS.length;
@@ -117,7 +117,7 @@ test(
     for (const id of IDS) startNode(id, packageRoot);
     start("gateway", packageRoot, ["gateway"]);
     await whole();
-    await waitFor("all speak as they can", async () => (await versionNow()) === SPOKEN_VERSION);
+    await waitFor("the mesh version is that of this release", async () => (await versionNow()) === SPOKEN_VERSION);
     for (const id of IDS) {
       expect(await versionNow()).toBe(SPOKEN_VERSION);
       await end(id);
@@ -126,18 +126,18 @@ test(
       const { id: task } = await http.submit({ type: "process", data: id });
       expect((await http.ended(task)).status).toBe("completed");
     }
-    await waitFor("the later version is spoken", async () => (await versionNow()) === NEXT);
+    await waitFor("the mesh version is that of the later release", async () => (await versionNow()) === NEXT);
 
     await end("n1");
     startNode("n1", packageRoot);
 
     await waitFor(
-      "the old release ends with a line",
+      "the old release logs the highest version that it supports",
       () =>
         children.get("n1")?.said.includes(`this release supports up to version ${SPOKEN_VERSION}`),
       WAIT_LIMIT_MS,
     );
-    await waitFor("its process has ended", () => children.get("n1")?.child.exitCode === 1);
+    await waitFor("the old release has exited", () => children.get("n1")?.child.exitCode === 1);
     expect(await versionNow()).toBe(NEXT);
   },
 );

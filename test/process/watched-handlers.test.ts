@@ -34,15 +34,15 @@ test("every node reloads a changed import without restarting", async () => {
   expect(await answers("which")).toEqual(new Set(["first"]));
 
   write("name.ts", "export const name: string = ;");
-  await waitFor("up says so", () => mesh.said().includes("the nodes keep the previous handlers"));
+  await waitFor("up reports the failed reload", () => mesh.said().includes("the nodes keep the previous handlers"));
   expect(mesh.said()).toContain(`${path.join(folder, "name.ts")}:1`);
   expect(await answers("which")).toEqual(new Set(["first"]));
 
   const more = "export default { which: () => name, more: () => 1 };";
   write("handlers.ts", `import { name } from "./name.ts";\n${more}`);
   write("name.ts", 'export const name: string = "second";');
-  await waitFor("all run it", () => mesh.said().includes("reloaded the handlers on every node"));
-  await waitFor("all give the new answer", async () => {
+  await waitFor("every node has reloaded the handlers", () => mesh.said().includes("reloaded the handlers on every node"));
+  await waitFor("every node returns the new result", async () => {
     const given = await answers("which");
     return given.size === 1 && given.has("second");
   });

@@ -56,21 +56,24 @@ class Application extends Driver {
     return this.call("submit", work, count, dataBytes);
   }
 
-  /** The tasks have one attempt each, so this fails if any is interrupted. */
+  /**
+   * Submits tasks and checks their results. They have one attempt each, so this fails if any is interrupted.
+   */
   async completes(work: Work, count = 1, dataBytes = 0): Promise<void> {
     const ids = await this.start(work, count, dataBytes);
     expect(new Set(ids).size).toBe(count);
     for (const id of ids) expect(await this.call("result", id)).toBe(work.resultBytes ?? 0);
   }
 
-  /** Returns once the task runs, and the witnesses would notice a crash. */
+  /** Returns once the task is running and the witnesses would detect a crash of its worker. */
   async runsLongTask(): Promise<string> {
     const [id = ""] = await this.start({ runMs: HOUR_MS });
     await waitFor("a witness sees the worker", async () => {
       const { workerId } = await mesh.http.task(id);
       return workerId !== null && (await isWitnessed(workerId));
     });
-    // A close counts from the second ping, which follows the first response.
+    // A witness counts a closed connection as a crash only after the second ping, which follows the first
+    // response.
     await this.completes({ runMs: 300 });
     return id;
   }
@@ -102,7 +105,10 @@ async function balancer(limits?: BalancerLimits): Promise<TcpBalancer> {
   return started;
 }
 
-/** Waits until crash detection, and not the lease, has ended the first attempt. */
+/**
+ * Waits until crash detection, and not lease expiry, has ended the first attempt. Returns the time at which it
+ * ended.
+ */
 async function releasedAtMs(id: string): Promise<number> {
   const attempt = await waitFor(
     "the task is released",
@@ -118,7 +124,7 @@ export function proxyCases(application: readonly string[]): void {
   command = application;
   beforeAll(async () => {
     mesh = await MeshProcess.start();
-    await waitFor("the mesh has its newest version", () => mesh.http.speaks(SPOKEN_VERSION));
+    await waitFor("the mesh has reached its latest version", () => mesh.http.speaks(SPOKEN_VERSION));
   }, 180_000);
   afterAll(() => {
     nodes.close();
@@ -137,7 +143,7 @@ export function proxyCases(application: readonly string[]): void {
     });
 
     test.for(["resultBytes", "stepBytes"])(
-      "%s that can never fit fail the attempt",
+      "fails the attempt if %s can never fit the body limit",
       async (field, context) => {
         const app = await Application.behind(await proxy(context, "nginx", nginxWith()));
         const [id] = await app.start({ [field]: MIB - 10 });
@@ -147,7 +153,7 @@ export function proxyCases(application: readonly string[]): void {
       },
     );
 
-    test("a submission that can never fit is rejected", async (context) => {
+    test("rejects a submission that can never fit the body limit", async (context) => {
       const app = await Application.behind(await proxy(context, "nginx", nginxWith()));
 
       await expect(app.start({}, 1, MIB - 20)).rejects.toMatchObject({
@@ -157,7 +163,7 @@ export function proxyCases(application: readonly string[]): void {
     });
   });
 
-  test("nginx with a small body limit, a short idle timeout and frequent GOAWAY", async (context) => {
+  test("tasks complete behind nginx with a small body limit, a short idle timeout and frequent GOAWAY", async (context) => {
     const limits = `client_max_body_size 128k; grpc_read_timeout 2s; client_body_timeout 2s;
       keepalive_time 1s; keepalive_requests 5;`;
     const app = await Application.behind(await proxy(context, "nginx", nginxWith(limits)));
@@ -166,7 +172,7 @@ export function proxyCases(application: readonly string[]): void {
     await app.completes({ runMs: 5_000 });
   });
 
-  test("nginx with a body limit that a burst of small results exceeds", async (context) => {
+  test("tasks complete behind nginx if a burst of small results exceeds its body limit", async (context) => {
     const app = await Application.behind(
       await proxy(context, "nginx", nginxWith("client_max_body_size 8k;")),
     );
@@ -193,7 +199,7 @@ export function proxyCases(application: readonly string[]): void {
     }
   });
 
-  test("a balancer that limits the size and age of connections", async () => {
+  test("tasks complete behind a balancer that limits the size and age of connections", async () => {
     const limited = await balancer({ maxBytes: 1_500_000, maxAgeMs: 1_500 });
     const app = await Application.behind(limited);
 

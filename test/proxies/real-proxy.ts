@@ -12,13 +12,16 @@ import { waitFor } from "../support/wait-for.js";
 
 export type ProxyProgram = "nginx" | "haproxy";
 
-/** Configurations name the proxy's port 50050, and the nodes `node1:50051` to `node3:50051`. */
+/**
+ * Returns an nginx configuration. Configurations use 50050 for the proxy's port, and `node1:50051` to
+ * `node3:50051` for the nodes.
+ */
 export function nginxWith(directives = ""): string {
   return `upstream taskmesh { server node1:50051; server node2:50051; server node3:50051; }
     server { listen 50050 http2; ${directives} location / { grpc_pass grpc://taskmesh; } }`;
 }
 
-/** The configuration that the deployment guide prints. */
+/** Returns the configuration from the deployment guide. */
 export function documented(program: ProxyProgram): string {
   const guide = readFileSync(path.join(packageRoot, "docs/operations/deployment.md"), "utf8");
   const blocks = [...guide.matchAll(/```(\w+)\n([^`]*)```/g)];

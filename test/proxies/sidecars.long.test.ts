@@ -51,7 +51,7 @@ test("the tasks of a killed node do not wait for its lease", async ({ onTestFini
   process.kill(mesh.nodePid(workerId ?? ""), "SIGKILL");
 
   const attempt = await waitFor(
-    "the task moves",
+    "the task is released",
     async () => (await mesh.http.task(id)).history[0],
     60_000,
   );

@@ -18,7 +18,7 @@ describe("the start lock for a node id", () => {
     const end = await start("a");
     let isFirstDone = false;
     const second = start("b").then(() => isFirstDone);
-    await waitFor("the second has asked", async () => {
+    await waitFor("the second process has tried to acquire the lock", async () => {
       const stats = await on.redis.ask((client) => client.info("commandstats"));
       return Number(/cmdstat_eval:calls=(\d+)/.exec(stats)?.[1]) > 4;
     });

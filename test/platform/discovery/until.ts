@@ -9,7 +9,7 @@ export async function until(condition: () => boolean | Promise<boolean>): Promis
   const end = performance.now() + GIVE_UP_MS;
   while (!(await condition())) {
     if (performance.now() > end)
-      throw new Error(`not within ${GIVE_UP_MS} ms: ${String(condition)}`);
+      throw new Error(`condition not met within ${GIVE_UP_MS} ms: ${String(condition)}`);
     await pause(STEP_MS);
   }
 }

@@ -80,7 +80,7 @@ describe.each([
     ["127.0.0.1", "127.0.0.1", false],
     ["localhost", "127.0.0.1", "localhost"],
     ["cluster.invalid", "localhost", "localhost"],
-  ])("a URL for %s that leads to %s sends SNI %s", async (urlHost, host, name) => {
+  ])("a URL for %s that connects to %s sends SNI %s", async (urlHost, host, name) => {
     const { port, names } = await listen();
     const client = clientOf(
       { url: `rediss://${urlHost}:${port}`, tls: files },
@@ -98,7 +98,7 @@ describe.each([
     expect(await once(client, "error")).toMatchObject([{ code: "ERR_TLS_CERT_ALTNAME_INVALID" }]);
   });
 
-  test("the primary that a sentinel names gets SNI", async () => {
+  test("the client sends SNI to the primary that a sentinel reports", async () => {
     const { port, names } = await listen();
     const settings = [
       "resolve-hostnames yes",

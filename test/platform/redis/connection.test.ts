@@ -48,7 +48,7 @@ async function certify() {
 
 function endpointTo(redis: Readonly<Record<string, unknown>>): RedisEndpoint {
   const endpoint = endpointOf(configSchema.parse({ redis }));
-  if (endpoint === undefined) throw new Error("no endpoint");
+  if (endpoint === undefined) throw new Error("the settings define no Redis endpoint");
   return endpoint;
 }
 
@@ -124,7 +124,7 @@ describe("a connection", () => {
         Number(/cmdstat_ping:calls=(\d+)/.exec(await client.info("commandstats"))?.[1]),
       );
     const before = await pingsSeen();
-    await waitFor("it has asked several times", async () => (await pingsSeen()) >= before + 3);
+    await waitFor("the connection has sent several pings", async () => (await pingsSeen()) >= before + 3);
 
     expect(changes).toEqual([]);
   });
@@ -138,7 +138,7 @@ describe("a connection", () => {
 
     await expect(connection.client.set("a", "b")).rejects.toThrow("READONLY");
 
-    await waitFor("it is told", () => told.some(({ error }) => error?.startsWith("READONLY")));
+    await waitFor("the READONLY error is reported", () => told.some(({ error }) => error?.startsWith("READONLY")));
   });
 });
 
@@ -187,11 +187,11 @@ describe("a connection through Sentinel", { timeout: 60_000 }, () => {
     else await group.first.kill();
     await group.promoted();
 
-    await waitFor("the new primary is written to", async () => {
+    await waitFor("writes reach the new primary", async () => {
       await writer.client.set("a", "b");
       return (await group.second.ask((client) => client.get("a"))) === "b";
     });
-    await waitFor("who listens has come along", async () => {
+    await waitFor("the subscriber has connected to the new primary", async () => {
       const clients = await group.second.ask((client) => client.call("CLIENT", "LIST"));
       return String(clients).split("name=test").length === 3;
     });

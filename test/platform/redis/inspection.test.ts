@@ -93,12 +93,12 @@ it("a node warns about an eviction policy that changed while Redis was down", as
   const warnings: string[] = [];
   redis.onWarning((warning) => warnings.push(warning));
   try {
-    await waitFor("it is connected", () => redis.state.connected);
+    await waitFor("the node is connected to Redis", () => redis.state.connected);
     expect(warnings).toEqual([]);
 
     await started.restart(["--maxmemory-policy", "allkeys-lru"]);
 
-    await waitFor("it is warned of", () => warnings.some((one) => one.startsWith(EVICTS)));
+    await waitFor("the eviction warning is reported", () => warnings.some((one) => one.startsWith(EVICTS)));
   } finally {
     redis.close();
   }

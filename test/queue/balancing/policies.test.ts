@@ -110,7 +110,7 @@ describe.each(POLICY_NAMES)("under %s", (policyName) => {
             }
             for (const { worker } of workers.openings(policy)) {
               for (const [id, need] of waiting) {
-                expect(takes(worker, need), `${id} waits beside ${worker.id}`).toBe(false);
+                expect(takes(worker, need), `${id} is waiting although ${worker.id} has a free slot`).toBe(false);
               }
             }
           }

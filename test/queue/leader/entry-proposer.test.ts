@@ -77,7 +77,7 @@ function openProposer() {
   return { proposer, table, workers, log, lost, attach, commit, running };
 }
 
-/** Opens a proposer with the first attempt of task "a" running on "n1". */
+/** Creates a proposer with the first attempt of task "a" running on "n1". */
 async function openRunning() {
   const opened = openProposer();
   opened.attach("n1");

@@ -187,7 +187,7 @@ describe("a late call", () => {
   });
 
   test.each([
-    ["further ahead than anything is remembered", 16 * 60_000, "ahead of log time"],
+    ["too far in the future", 16 * 60_000, "ahead of log time"],
     ["missing", Number.NEGATIVE_INFINITY, "is missing"],
   ])("is rejected if its expiry is %s", async (_what, aheadMs, said) => {
     const leader = await waiting();

@@ -45,7 +45,7 @@ async function finish(count: number): Promise<void> {
   }
 }
 
-/** Attaches a one-slot worker that finishes five tasks of a backlog. Returns the remaining task ids. */
+/** Attaches a one-slot worker that finishes five tasks of a backlog. Returns the ids of the remaining tasks. */
 async function busyWorker(left = 15, more: Partial<SubmitTaskRequest> = {}): Promise<string[]> {
   mesh.attach("n1", 1);
   await commit();
@@ -184,7 +184,7 @@ test("returned tasks keep their place, and count as neither attempts nor starts"
   expect(starts.map(({ taskId, attempt }) => [taskId, attempt])).toEqual(ids.map((id) => [id, 1]));
 });
 
-test("a crash is not charged to prefetched tasks, but their next one is", async () => {
+test("a first crash does not count against prefetched tasks, but a second one does", async () => {
   const ids = await busyWorker();
   const crash = async (): Promise<AttemptOutcome[]> => {
     const before = mesh.entries.length;

@@ -139,7 +139,7 @@ describe("RedisSync", () => {
 
   test("is not in sync while Redis serves reads but rejects every write", async () => {
     const redis = new FaultyRedis();
-    redis.apply = () => Promise.reject(new RedisUnavailable(new Error("it is full")));
+    redis.apply = () => Promise.reject(new RedisUnavailable(new Error("Redis is full")));
     const { sync, states } = syncWith(redis, 3);
 
     sync.start();

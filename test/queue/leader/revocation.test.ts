@@ -10,7 +10,10 @@ import { runningTask, taskReport, workerHello } from "../../support/queue-fixtur
 
 const INDEX = 10;
 
-/** A leader on which n1 runs "a", "b" and "late", and n2 runs "other". Only "late" was assigned after INDEX. */
+/**
+ * Creates a leader on which n1 runs "a", "b" and "late", and n2 runs "other". Only "late" was assigned after
+ * `INDEX`.
+ */
 function setUp() {
   const table = new AssignmentTable();
   table.restore([

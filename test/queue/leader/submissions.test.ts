@@ -324,7 +324,7 @@ describe("a key whose task has finished in the log", () => {
     expect(await again()).toEqual([`known ${A}`]);
   });
 
-  test("is gone if Redis has caught up and does not have the task", async () => {
+  test("is rejected as gone if Redis has caught up and does not have the task", async () => {
     const { again } = await ended();
 
     expect(await again()).toEqual(["rejected gone"]);

@@ -127,7 +127,7 @@ test("a restarted worker's tasks are woken in batches, however long the mesh was
   expect(await sweepAfter(0)).toEqual(["1000"]);
 });
 
-test("a snapshot has the suspensions since version 4, and none from before", async () => {
+test("a snapshot includes only the suspensions made since mesh version 4", async () => {
   suspend("before");
   append({ $case: "activateVersion", value: { version: 4 } });
   suspend("since");
