@@ -1,4 +1,4 @@
-// Retrying or dropping dead letters is a bulk action on dead tasks.
+// Retries or drops dead letters, as a bulk action on dead tasks.
 import { requireThat } from "../../contract/errors.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import {

@@ -107,7 +107,7 @@ export interface BulkTaskOperations {
 
 /** Served by any node. */
 export interface TaskReads {
-  /** Throws QueueError "not_found". Ends early when `signal` is aborted. */
+  /** Throws QueueError "not_found". Stops waiting when `signal` is aborted. */
   get(request: GetTaskRequest, signal: AbortSignal): Promise<Task>;
   list(request: ListTasksRequest): Promise<ListTasksResponse>;
   count(request: CountTasksRequest): Promise<CountTasksResponse>;

@@ -36,7 +36,10 @@ import {
 } from "./server/unary-call.js";
 import type { Handlers, TaskReads } from "./handlers.js";
 
-/** The request fields that a row can refer to. The table's type checks that the request has them. */
+/**
+ * The request fields that a row of the operation table can refer to. The table's type checks that the request
+ * has them.
+ */
 interface Request {
   readonly id: string;
   readonly name: string;
@@ -67,9 +70,15 @@ const DEFINITIONS: Readonly<Record<ServiceName, ServiceDefinition>> = {
 /** The operations under flow control. */
 const CARRIED = new Set(Object.values<RpcRow>(RPCS).map(({ carries }) => carries));
 const MAX_SENDER_LENGTH = 64;
-/** More would only interleave, and delay everything else on the node and in Redis. */
+/**
+ * The limit on concurrent scans. More would only interleave, and delay everything else on the node and in
+ * Redis.
+ */
 const MAX_SCANS = 8;
-/** The share of its time that a call may wait. The rest is for the work, or for the rejection to arrive. */
+/**
+ * The fraction of its timeout that a call may wait for a scan slot. The rest is for the work, or for the
+ * rejection to arrive.
+ */
 const SCAN_WAIT_SHARE = 0.75;
 
 const NEVER_ABORTED = new AbortController().signal;
@@ -137,7 +146,7 @@ export function serveOperations<Service extends ServiceName>(
   return { definition, implementation };
 }
 
-/** Names the sender before the call is forwarded, so that the leader can tell senders apart. */
+/** Sets the sender before the call is forwarded, so that the leader can distinguish senders. */
 function withSender(request: Request, { peer }: CallContext): Request {
   const { sender = peer?.() } = request;
   const rule = `must have at most ${MAX_SENDER_LENGTH} characters`;
@@ -179,7 +188,7 @@ function onLeader(name: UnaryName, method: Method, handler: Unary, forwarder: Fo
   return (request, context) => {
     const local = async (own: Request): Promise<unknown> => await handler(own, context);
     if (changes !== true) return forwarder.run({ request, repeat, local, stub }, context);
-    // A change needs an identity before it is forwarded, so that resending it is safe.
+    // A change needs an operation ID before it is forwarded, so that resending it is safe.
     const run = (operation: Operation): Promise<unknown> =>
       forwarder.run(
         { request: identified(request, operation, method), repeat: "same", local, stub },

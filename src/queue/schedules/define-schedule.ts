@@ -80,7 +80,10 @@ function merged(request: PutScheduleRequest, { template, current, owner }: PutCo
   };
 }
 
-/** An end in the past is valid: the application that declares it must still be able to start. */
+/**
+ * Accepts an end time in the past, because an application that declares the schedule must still be able to
+ * start.
+ */
 function checkTiming(schedule: Schedule, before: Schedule | undefined): void {
   const { minEveryMs, maxEveryMs, occurrences } = SCHEDULE_LIMITS;
   const {

@@ -28,7 +28,10 @@ export interface SyncContext {
   readonly version: number;
 }
 
-/** The checks that do not depend on the existing schedules. @throws QueueError "invalid_field", "unknown_type" */
+/**
+ * Runs the checks that do not depend on the existing schedules. @throws QueueError "invalid_field",
+ * "unknown_type"
+ */
 export async function declaredBy(
   request: SyncSchedulesRequest,
   templates: TaskTemplates,

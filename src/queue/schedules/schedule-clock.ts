@@ -1,5 +1,5 @@
-// Submits the occurrences of schedules while this node leads. The task and the record that it fired share one
-// log entry, so a later leader cannot submit it again.
+// Submits the occurrences of schedules while this node leads. An occurrence's task and its fire command share
+// one log entry, so a later leader cannot submit the task again.
 import { ulid } from "ulid";
 import type { FireScheduleCommand } from "../../gen/mesh/v1/command.js";
 import { MisfirePolicy } from "../../gen/mesh/v1/schedule.js";
@@ -8,7 +8,7 @@ import { waitUntilMs } from "../log-time/clocks.js";
 import type { ScheduleRecord, ScheduleTable } from "../state/schedule-table.js";
 import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
 
-/** Limits one event loop turn. Computing each next occurrence takes about 0.1 ms. */
+/** Limits the work in one event loop turn. Computing each next occurrence takes about 0.1 ms. */
 const MAX_FIRES_PER_TURN = 100;
 /** The clock pauses while this many occurrences are waiting for the log. */
 const MAX_WAITING_FIRES = 1_000;

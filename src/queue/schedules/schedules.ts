@@ -55,9 +55,11 @@ export interface ScheduleProposer {
 export interface ScheduleOperations {
   /** Resolves once the command is applied to the table. A resend gets the original response. */
   run(operation: Operation | undefined, kind: NonNullable<Command["kind"]>): Promise<Operated>;
-  /** Like `run`, for a call that is being rejected. @throws the error */
+  /** Like `run`, but records that the call was rejected. @throws the error */
   reject(operation: Operation | undefined, error: QueueError): Promise<Operated>;
-  /** Whether no earlier try has taken effect. @throws QueueError "invalid_field", "expired" */
+  /**
+   * Whether no earlier send of the operation has taken effect. @throws QueueError "invalid_field", "expired"
+   */
   isNew(operation: Operation | undefined): boolean;
 }
 
@@ -110,7 +112,7 @@ export class Schedules {
   }
 
   /**
-   * An identical definition changes nothing.
+   * Creates or replaces a schedule. An identical definition changes nothing.
    * @throws QueueError "invalid_field", "unknown_type", "too_many_items", "overloaded", "not_upgraded"
    */
   async put(request: PutScheduleRequest): Promise<PutScheduleResponse> {
@@ -120,7 +122,7 @@ export class Schedules {
     const { table, operations, templates, now, version } = this.#parts;
     const operated = await this.#refusing(operation, async () => {
       const template = await defineTemplate(request.task, templates);
-      // Defined in turn, so that it reflects the changes that were still in flight.
+      // The command is built after earlier changes have finished, so that it reflects them.
       return () =>
         this.#inTurn([name], () =>
           this.#refusing(operation, () => {
@@ -154,7 +156,7 @@ export class Schedules {
       const declared = await declaredBy(request, templates);
       const apply = (): Promise<Operated> =>
         this.#refusing(operation, async () => {
-          // A resend that waited behind its first try only needs that try's result.
+          // A resend that was queued behind the original request only needs the original's result.
           requireThat(operations.isNew(operation), "operation.id", "was already used");
           const value = await defineSync(request, declared, {
             table,
@@ -163,7 +165,7 @@ export class Schedules {
           });
           return () => operations.run(operation, { $case: "syncSchedules", value });
         });
-      // Only a sync gives an owner new schedules, so the stale ones are known during the owner's turn.
+      // Only a sync gives an owner new schedules, so the stale names are stable while its syncs are serialized.
       return () =>
         this.#inTurn([`owner ${owner}`], () =>
           this.#inTurn([...listed, ...staleNames(request, table)], apply),
@@ -178,7 +180,7 @@ export class Schedules {
   }
 
   /**
-   * Submits the task once, apart from the occurrences. The operation becomes the task's idempotency key,
+   * Submits the task once, outside the schedule's timing. The operation becomes the task's idempotency key,
    * which makes a resend harmless.
    *
    * @throws QueueError "not_found", "not_upgraded", "overloaded", "expired"
@@ -293,7 +295,10 @@ export class Schedules {
     }
   }
 
-  /** Runs the action that `prepare` returns. If `prepare` rejects the call, that is logged for its resends. */
+  /**
+   * Runs the action that `prepare` returns. If `prepare` throws, the rejection is written to the log so that
+   * resends get the same response.
+   */
   async #refusing(
     operation: Operation | undefined,
     prepare: () => Action | Promise<Action>,
@@ -311,7 +316,7 @@ export class Schedules {
   /** Serializes the changes of a schedule, and keeps it from firing meanwhile. */
   #inTurn<T>(names: readonly string[], change: () => Promise<T>): Promise<T> {
     const changes = this.#changes;
-    // A sync holds many names, but is one change.
+    // A sync has an entry for each of its names, but counts as one change.
     if (
       changes.size >= MAX_CHANGES_UNDER_WAY &&
       new Set(changes.values()).size >= MAX_CHANGES_UNDER_WAY

@@ -27,7 +27,7 @@ export function deadlineAtMs({
   return deadlineMs === 0 ? 0 : createdAtMs + deadlineMs;
 }
 
-/** Whether only Redis can tell if the task is new and pending, because that depends on other tasks. */
+/** Whether only Redis can determine that the task is new and pending, because that depends on other tasks. */
 export function dependsOnOthers(
   task: Pick<TaskDefinition, "uniqueKey" | "debounce" | "after" | "placement">,
 ): boolean {

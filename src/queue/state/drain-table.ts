@@ -59,7 +59,8 @@ export class DrainTable {
     this.#byNode.delete(record.nodeId);
     this.#byNode.set(record.nodeId, record);
     if (this.#byNode.size <= MAX_DRAINS) return;
-    // Workers shut down far more often than nodes are drained, and must not undo such a drain.
+    // Evict external workers first. They shut down far more often than nodes are drained, and must not push out
+    // a node's drain.
     const ids = [...this.#byNode.keys()];
     const oldest = ids.find(isExternalWorker) ?? ids[0];
     if (oldest !== undefined) this.#byNode.delete(oldest);

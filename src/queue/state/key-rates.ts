@@ -4,7 +4,10 @@ import type { RateLimit } from "../../gen/mesh/v1/queue.js";
 import type { KeyRatesRecord } from "../../gen/mesh/v1/snapshot.js";
 import { afterStart, nextStartMs, type RateState, underLimit, UNUSED_RATE } from "./gcra.js";
 
-/** Across all queues. Further keys wait for room, because forgetting a key would break its limit. */
+/**
+ * The limit across all queues. Further keys wait for capacity, because evicting a key would break its rate
+ * limit.
+ */
 export const MAX_RATED_KEYS = 200_000;
 /** Keys that a queue may have even if other queues have filled the table. */
 const RESERVED_KEYS_PER_QUEUE = 100;
@@ -39,7 +42,7 @@ export class KeyRates {
     this.#set(queue, key, afterStart(rate, state, atMs));
   }
 
-  /** The queue has a different per-key rate, or none, from `atMs` on. */
+  /** Applies the queue's new per-key rate, or its removal, from `atMs` on. */
   rateChanged(queue: string, rate: RateLimit | undefined, atMs: number): void {
     const keys = this.#byQueue.get(queue);
     if (keys === undefined) return;

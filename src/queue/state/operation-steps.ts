@@ -90,7 +90,7 @@ export function pendingResponse(
   }
 }
 
-/** The response is empty if the table has no room. */
+/** The response is empty if the sync would exceed the table's capacity. */
 function pendingSync(schedules: ScheduleTable, command: SyncSchedulesCommand): () => Uint8Array {
   if (!schedules.hasRoomFor(command)) return () => new Uint8Array();
   const names = command.puts.map(({ schedule }) => schedule?.name ?? "").sort();

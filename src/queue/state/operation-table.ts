@@ -39,7 +39,7 @@ export class OperationTable {
     return this.#byId.get(id);
   }
 
-  /** Whether the operation takes effect in an entry of this time. */
+  /** Whether the operation takes effect in an entry whose log time is `atMs`. */
   admits({ id, expiresAtMs }: Operation, atMs: number): boolean {
     const known = this.#byId.get(id);
     return expiresAtMs > atMs && (known === undefined || known.untilMs <= atMs);

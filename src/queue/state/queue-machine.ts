@@ -151,7 +151,10 @@ export class QueueMachine implements StateMachine {
     return this.#source?.take(this, signal) ?? Promise.resolve(undefined);
   }
 
-  /** A snapshot from before this entry may lack completed tasks, or is from a recovery; 0 for none. */
+  /**
+   * The index from which a new snapshot is needed, or 0. An earlier one may lack completed tasks, or comes from
+   * a recovery.
+   */
   get snapshotNeededAt(): number {
     return this.#snapshotNeededAt;
   }
@@ -242,7 +245,10 @@ export class QueueMachine implements StateMachine {
     return changes;
   }
 
-  /** @param submissions the entry's remaining encoded submissions */
+  /**
+   * Updates the definition cache for the step's submissions and edits.
+   * @param submissions the entry's remaining encoded submissions
+   */
   #learn({ batch, operationId }: Step, submissions: Uint8Array[]): void {
     for (const { kind } of batch.commands) {
       if (kind?.$case === "edit")

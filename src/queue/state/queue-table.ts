@@ -35,7 +35,7 @@ function changedLimits(before: QueueLimits, change: QueueLimits | undefined): Qu
 }
 
 export class QueueTable {
-  /** A separate table in snapshots. */
+  /** The rate limit state of concurrency keys, which snapshots store as a separate table. */
   readonly keyRates = new KeyRates();
   readonly #byName = new Map<string, Entry>();
   /** Number of queues with a rate limit. If there are none, assignments need not be inspected. */

@@ -147,6 +147,6 @@ export function replicatedTables(tables: {
 
 function runningTask(record: Uint8Array): RunningTask {
   const { assignment, ...rest } = RunningRecord.decode(record);
-  if (assignment === undefined) throw new Error("a running task without its assignment");
+  if (assignment === undefined) throw new Error("a running task has no assignment");
   return { ...rest, assignment };
 }

@@ -11,7 +11,7 @@ import { SUSPENSION_SNAPSHOTS_SINCE } from "./mesh-version.js";
 /** If its worker is lost within this time of a suspension, the task is replayed. */
 export const PROVISIONAL_MS = 60_000;
 const MAX_SUSPENSIONS = 100_000;
-/** The share that is evicted at a time, because finding the oldest entry of a Map is not free. */
+/** The fraction that is evicted at once, because finding the oldest entry of a Map can be slow. */
 const EVICTED_SHARE = 0.01;
 
 export interface WorkerProcess {
@@ -38,10 +38,10 @@ export function isWoken(suspension: ResumableSuspension): boolean {
 export class ResumableSuspensions {
   readonly #table: Pick<AssignmentTable, "get">;
   readonly #maxSize: number;
-  /** Oldest first. A task stays until it is assigned again or has ended. */
+  /** Oldest first. A task stays until it is assigned again or has finished. */
   readonly #byTask = new Map<string, ResumableSuspension>();
   readonly #processes = new Map<string, WorkerProcess>();
-  /** Attempts whose wake event overtook their suspension. */
+  /** Attempts whose wake event was applied before their suspension. */
   readonly #wokenEarly = new WeakSet<RunningTask>();
 
   constructor(table: Pick<AssignmentTable, "get">, maxSize = MAX_SUSPENSIONS) {

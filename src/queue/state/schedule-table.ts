@@ -129,7 +129,7 @@ export class ScheduleTable {
     // A payload view would keep its log entry in memory for as long as the schedule exists.
     const task = schedule.task && { ...schedule.task, data: payloadText(schedule.task.data) };
     const pendingMs = keepsNext === true && !schedule.paused ? before?.nextAtMs : undefined;
-    // A new start begins a new series.
+    // A new start time resets the count toward the limit.
     const used = before?.schedule.startAtMs === schedule.startAtMs ? before?.towardLimit : 0;
     this.#set({
       ...(before ?? NEVER_FIRED),
@@ -180,7 +180,10 @@ export class ScheduleTable {
   }
 }
 
-/** If the unique key was removed meanwhile, a later occurrence may have been counted first. */
+/**
+ * Adds an occurrence to the schedule's counts. If the unique key was removed meanwhile, a later occurrence may
+ * have been counted first.
+ */
 function counted(
   before: ScheduleRecord,
   { taskId, firedAtMs }: UnresolvedOccurrence,

@@ -59,7 +59,7 @@ export class TaskStatistics {
     this.#table.count(changes, atMs);
   }
 
-  /** A snapshot replaced this node's state, so the steps in between are unknown. */
+  /** Skips to `atMs` after a snapshot has replaced this node's state. The steps in between are unknown. */
   skippedTo(atMs: number): void {
     for (const history of this.#histories) history.skippedTo(atMs);
   }
@@ -241,7 +241,7 @@ class History {
     let kept = all.get(own);
     if (kept === undefined) {
       kept = { series: new Series(), open: new TaskTally(), lastStep: step };
-      // It had no activity until now.
+      // The new series had no activity in the earlier steps.
       for (const quiet of lastSteps(this.#wholeFrom, step)) kept.series.close(quiet, NOTHING);
       all.set(own, kept);
     }

@@ -32,7 +32,7 @@ export const PROCESS_EXITED = "the worker's process exited or closed all its con
 
 const LOST_IN_SHUTDOWN = "the worker was killed or lost while it was shutting down";
 
-/** Minimum wait of a task that asks to be suspended before the mesh supports it. */
+/** Minimum delay for a task that requests suspension before the mesh supports it. */
 const UPGRADE_WAIT_MS = 1_000;
 
 /**
@@ -138,8 +138,8 @@ function endingOfSuspension(
 }
 
 /**
- * A whole worker was lost. Most of its prefetched tasks never started, so none is charged with the loss. The
- * leader does not prefetch them again, which exposes a poison task on its next attempt.
+ * Ends an attempt after its whole worker was lost. Most prefetched tasks never started, so none is charged with
+ * the loss. The leader does not prefetch them again, which exposes a poison task on its next attempt.
  */
 export function endingOfWorkerLoss(
   running: RunningTask,
@@ -151,7 +151,10 @@ export function endingOfWorkerLoss(
   return release(running, AttemptOutcome.HANDED_BACK, cause, 0);
 }
 
-/** The worker was lost after it had announced its shutdown, so the task is not suspected. */
+/**
+ * Ends an attempt whose worker was lost after announcing its shutdown. The loss does not count against the
+ * task.
+ */
 export function endingOfShutdown(running: RunningTask): Ending {
   return release(running, AttemptOutcome.HANDED_BACK, LOST_IN_SHUTDOWN, 0);
 }
@@ -192,7 +195,7 @@ export function endingOfLoss(
   };
 }
 
-/** The node is alive and has given up the attempt, so the task is reassigned immediately. */
+/** The node is alive and has abandoned the attempt, so the task is reassigned immediately. */
 export function endingOfRevocation(running: RunningTask): Extract<Ending, { kind: "release" }> {
   return release(running, AttemptOutcome.HANDED_BACK, LEASE_REVOKED, 0);
 }
@@ -273,7 +276,6 @@ function lossDelayMs(
   return Math.min(delayMs * 2 ** Math.min(losses - 2, MAX_DOUBLINGS), maxDelayMs);
 }
 
-// Terminal task states.
 
 /** Whether the status is terminal. */
 export function isEnd(status: TaskStatus): boolean {

@@ -1,7 +1,8 @@
-// How the scheduler addresses the backlog in Redis: by line, and within a line by concurrency key.
+// How the scheduler queries the backlog in Redis. A line holds the pending tasks with the same queue, priority,
+// type and labels. A flow is the part of a line with one concurrency key.
 import type { StoredPendingTask } from "./pending-task.js";
 
-/** Tasks without a concurrency key take turns under this one. */
+/** The key under which tasks without a concurrency key are scheduled. */
 export const NO_KEY = "";
 /** Types and labels contain no control characters. */
 const SEPARATOR = "\u0001";

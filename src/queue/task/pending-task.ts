@@ -22,7 +22,7 @@ export interface StoredPendingTask {
   readonly losses: number;
   /** Number of times that its lease expired while the node stayed alive. */
   readonly lapses: number;
-  /** It was assigned before, so it may have steps. */
+  /** Set if the task was assigned before, so it may have steps. */
   readonly resumed?: true | undefined;
   /** See `Assignment.mutable`. */
   readonly mutable?: true | undefined;
@@ -94,6 +94,6 @@ export function pendingFromRelease(
 }
 
 function requireBackoff(id: string, backoff: Backoff | undefined): Backoff {
-  if (backoff === undefined) throw new Error(`task ${id} has no backoff: it was never resolved`);
+  if (backoff === undefined) throw new Error(`task ${id} has no backoff: its defaults were never resolved`);
   return backoff;
 }

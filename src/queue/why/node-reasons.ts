@@ -57,7 +57,7 @@ export function nodeReasons(
   return full.some(({ freeSlots }) => freeSlots > 0) ? [] : [noSlot(full)];
 }
 
-/** @param queue set if live workers handle the type, but none of them serves this queue */
+/** @param queue set if active workers handle the type, but none of them serves this queue */
 function noType(type: string, queue: string | undefined, away: readonly ConsideredNode[]): Reason {
   const ofQueue = queue === undefined ? "" : ` for the queue ${JSON.stringify(queue)}`;
   const message = `no active worker handles the type ${JSON.stringify(type)}${ofQueue}${awayText(away)}`;

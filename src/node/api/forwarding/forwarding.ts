@@ -1,5 +1,5 @@
 // Runs leader-only operations, locally if this node leads and otherwise by calling the leader. Retries only if
-// the work cannot be done twice.
+// that cannot do the work twice.
 import { Metadata } from "@grpc/grpc-js";
 
 import { QueueError } from "../../../contract/errors.js";

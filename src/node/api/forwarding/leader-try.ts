@@ -99,7 +99,7 @@ export class LeaderTries {
     }
   }
 
-  /** As `isConnected`, but false as soon as another leader is known. */
+  /** Like `isConnected`, but resolves to false as soon as another leader is known. */
   async #isConnected(peer: PeerClients, leader: KnownLeader, deadlineMs: number): Promise<boolean> {
     const { leadership, connectMs } = this.#options;
     const connectByMs = Math.min(deadlineMs, Date.now() + connectMs);
@@ -127,7 +127,6 @@ export function hopsOf(metadata: Metadata): number {
   return Number.isInteger(hops) && hops > 0 ? hops : MAX_FORWARD_HOPS;
 }
 
-// Waits for a leader to be known, until a timeout or until the caller cancels.
 
 export type KnownLeader = Exclude<Leadership, { kind: "unknown" }>;
 

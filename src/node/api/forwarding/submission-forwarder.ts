@@ -87,7 +87,7 @@ export class SubmissionForwarder {
       keyOf: ({ item }) => item.concurrencyKey,
       maxCallsInFlight: MAX_JOINED_CALLS,
       send: async (singles, sender) => {
-        // The latest deadline applies. gRPC ends the other callers' calls at their own.
+        // The latest deadline applies. gRPC ends each other caller's call at its own deadline.
         const deadlineMs = singles.reduce((latest, one) => Math.max(latest, one.deadlineMs), 0);
         const request = { items: singles.map(({ item }) => item), resend, sender };
         const { results, creditBytes } = await this.#submit(request, detachedContext(deadlineMs));
