@@ -35,7 +35,7 @@ export function baseCommand(name: string, description: string): Command {
     .option("--verbose", "show stack traces for unexpected errors");
 }
 
-/** A command that talks to a gateway. */
+/** Creates a command that talks to a gateway. */
 export function clientCommand(name: string, description: string): Command {
   return baseCommand(name, description)
     .option("--url <url>", "gateway URL (default: from the config)")
@@ -46,7 +46,7 @@ export function clientCommand(name: string, description: string): Command {
     .option("--json", "print the response as JSON");
 }
 
-/** The configuration of a client command. Unknown TASKMESH_ variables do not stop it. */
+/** Loads the configuration of a client command. Unknown TASKMESH_ variables are not errors here. */
 export function configOf(options: CommonOptions): LoadedConfig {
   return loadConfig({ file: options.config, allowsUnknownVariables: true, onWarning: warnOnce });
 }

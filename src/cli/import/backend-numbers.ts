@@ -20,7 +20,8 @@ export async function reserveNumbers(
   isDryRun: boolean,
 ): Promise<readonly NumberRange[]> {
   for (;;) {
-    // Both change together, so a condition on the counter covers whatever is read after it.
+    // The counter and the ranges are written together, so a condition on the counter also guards the ranges
+    // that are read after it.
     const counter = await variables.get<number>({ key: COUNTER_KEY });
     const earlier = (await variables.get<NumberRange[]>({ key: RESERVED_KEY }))?.value ?? [];
     const first = (counter?.value ?? 0) + 1;

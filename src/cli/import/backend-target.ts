@@ -119,7 +119,7 @@ export class BackendTarget implements Target {
     if (job.kind === "left") return left(`next job: ${job.why}`);
     const { value } = scheduler;
     const key = schedulerKey(value.id);
-    // The scheduler comes first: a job that started without it would not add its successor.
+    // Write the scheduler first: a job that started without it would not add its successor.
     const { isWritten, current } =
       this.#settings.dryRun === undefined
         ? await queue.variables.replace(key, undefined, { value })
@@ -183,7 +183,7 @@ export class BackendTarget implements Target {
       const existing = await findTask(queue, envelope.id);
       return (existing && differenceOf(job, existing)) ?? { kind: "imported", losses };
     }
-    // The ID alone would not recognize a job that was removed when it finished.
+    // The task ID alone cannot detect a duplicate if the earlier copy was removed when it finished.
     const idempotencyKey = importKeyOf(
       `backend:${this.#source.source}`,
       envelope.id,
@@ -220,7 +220,7 @@ export class BackendTarget implements Target {
       await this.#claim(id, held, task.id);
   }
 
-  /** Takes a deduplication ID for the rest of its TTL, unless a job in the mesh holds it. */
+  /** Claims a deduplication ID for the rest of its TTL, unless a job in the mesh holds it. */
   async #claim(id: string, { jobId, expiresAtMs }: Deduplication, taskId: string): Promise<void> {
     const queue = this.#queue;
     if ((await holderOf(queue, id)) !== null) return;
@@ -233,7 +233,9 @@ export class BackendTarget implements Target {
   }
 }
 
-/** Explains how the task with the job's ID differs from the job. Undefined if it is a copy. */
+/**
+ * Explains how the task with the job's ID differs from the job. Returns undefined if the task is an exact copy.
+ */
 function differenceOf(job: Checked, task: Task): Left | undefined {
   if (task.payloadHidden === true || task.unopened !== undefined) return left(HIDDEN);
   const { envelope, data } = decodeEnvelope(task.id, task.data, task.createdAtMs);
@@ -244,7 +246,7 @@ function differenceOf(job: Checked, task: Task): Left | undefined {
     data: JSON.stringify(JSON.parse(data)) === JSON.stringify(JSON.parse(job.data)),
     options: JSON.stringify(envelope.opts) === JSON.stringify(opts),
     attempts: envelope.attempts?.started === attempts?.started,
-    // Retries change the time once the task has started.
+    // Once the task has started, retries change its due time.
     delay: task.fence > 0 || earlyMs === 0 || (earlyMs < 0 && task.status !== TaskStatus.SCHEDULED),
   };
   const fields = Object.entries(isEqual).flatMap(([field, equal]) => (equal ? [] : field));

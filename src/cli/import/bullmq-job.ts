@@ -81,7 +81,9 @@ export function obstacleOf(job: BullJob, options: JsonObject): Left | undefined 
   return undefined;
 }
 
-/** Releases before 5 wrote `attemptsMade`. A failed job gets all of its attempts back. */
+/**
+ * BullMQ releases before 5 wrote `attemptsMade` instead of `atm`. A failed job gets all of its attempts back.
+ */
 export function attemptsMadeOf({ state, fields: { attemptsMade, atm } }: BullJob): number {
   return state === "failed" ? 0 : Number(attemptsMade ?? atm ?? 0);
 }

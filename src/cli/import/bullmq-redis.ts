@@ -15,7 +15,9 @@ export class BullRedis {
     this.client = this.#createClient();
   }
 
-  /** In a cluster, BullMQ keeps all keys of a queue in one slot. Connects to its primary. */
+  /**
+   * Connects to the primary that serves the queue. In a cluster, BullMQ keeps all keys of a queue in one slot.
+   */
   connect(keyPrefix: string): Promise<void> {
     return connectToShard(this.client, keyPrefix);
   }

@@ -102,8 +102,9 @@ export function scheduleOfScheduler(
 }
 
 /**
- * An interval, a limit or a future start makes the first occurrence matter, so `startAt` fixes it.
- * @param isUpcoming whether that is the time of the next job; otherwise that job becomes a task
+ * Returns the start, end and run limit of the schedule. With an interval, a limit or a future start, the time
+ * of the first occurrence matters, so `startAt` is set.
+ * @param isUpcoming whether the first occurrence replaces the next job; otherwise that job becomes a task
  */
 function boundsOf(
   repeat: JsonObject,
@@ -171,7 +172,7 @@ function timingOf(
   return { cron: pattern, timezone };
 }
 
-/** Deterministic, so that a second import finds the schedule. */
+/** Returns the schedule's name. It is deterministic, so that a second import finds the schedule. */
 function nameOf(queue: string, id: string): string {
   const name = `${queue}.${id}`;
   if (isName(name)) return name;

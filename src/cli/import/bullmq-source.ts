@@ -191,7 +191,7 @@ export class BullQueue {
     }
     // A job that is added between two pages shifts the list, which repeats an ID.
     const ids = new Set(await paged((from, to) => this.#redis.lrange(key, from, to)));
-    // Releases before 5 kept a marker in the list.
+    // BullMQ releases before 5 stored a marker in the list.
     return [...ids]
       .filter((id) => !id.startsWith("0:"))
       .map((id) => ({ id, state }))
@@ -256,7 +256,7 @@ export class BullQueue {
     return Number(await this.#redis.eval(REMOVE_UNCHANGED, 1, this.#key(""), JSON.stringify(seen)));
   }
 
-  /** The items to delete in one atomic step. */
+  /** Reads the jobs in one pipeline, and omits those that no longer exist. */
   async #read(refs: readonly JobRef[]): Promise<readonly BullJob[]> {
     const pipeline = this.#redis.pipeline();
     for (const { id } of refs) {

@@ -100,7 +100,7 @@ async function checkSchedule(
   if (task.payloadHidden === true) return left(HIDDEN);
   const fields = [
     ...differences({ ...body }, existing, ["cron", "timezone", "everyMs", "endAt"]),
-    // Their values depend on how far the scheduler has advanced.
+    // These values depend on how far the scheduler has advanced, so only their presence is compared.
     ...(["startAt", "limit"] as const).filter((field) => field in body && existing[field] === null),
     ...differences(body.task, task, Object.keys(body.task)),
   ];
@@ -149,7 +149,7 @@ async function postBatch(gateway: GatewayClient, body: string): Promise<BatchRes
   }
 }
 
-/** A known key returns the task of an earlier import, and the job may have changed since then. */
+/** A known idempotency key returns the task of an earlier import, and the job may have changed since then. */
 function receiptOf(sent: JsonObject, result: BatchResult): Receipt {
   if (!("task" in result)) return rejected(result.error);
   const { task } = result;

@@ -48,7 +48,7 @@ export interface ImportReport {
   readonly omitted: Record<string, number>;
 }
 
-/** @param url of BullMQ's Redis */
+/** @param url the URL of BullMQ's Redis */
 export async function importBullmq(url: string, options: ImportOptions): Promise<void> {
   if (!URL.canParse(url) || !/^rediss?:/.test(url)) {
     throw new ExitError("<redis> must be a URL such as redis://host:6379", exitCode.usage);
@@ -125,7 +125,10 @@ function destinationOf({ queue, into }: ImportOptions): string {
   return into ?? queue.replace(/\{([^{}]+)\}/, "$1");
 }
 
-/** A job that a BullMQ worker starts during the import would run in both systems. */
+/**
+ * Throws unless the queue exists and is idle. A job that a BullMQ worker starts during the import would run in
+ * both systems.
+ */
 async function requireIdleQueue(
   redis: BullRedis,
   source: BullQueue,
@@ -194,7 +197,7 @@ class Importer {
     const { running, parents, completed } = await this.#source.others();
     tally(this.report.left, "active; import again after BullMQ has finished them", running);
     tally(this.report.left, FLOW_REASON, parents);
-    // An application on the backend could look for them.
+    // Report completed jobs, because an application that uses the backend might look them up.
     if (this.#options.backend === true)
       tally(this.report.left, "completed; finished jobs are not imported", completed);
     return refs;
@@ -225,7 +228,10 @@ class Importer {
     tally(this.report.left, CHANGED, await this.#drain(imported));
   }
 
-  /** @returns how many had changed and were kept */
+  /**
+   * Deletes the originals if `--drain` is set.
+   * @returns how many stay in BullMQ because they changed during the import
+   */
   async #drain(removals: readonly Removal[]): Promise<number> {
     const { drain, dryRun } = this.#options;
     return drain === true && dryRun !== true ? this.#source.removeUnchanged(removals) : 0;

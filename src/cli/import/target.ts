@@ -18,9 +18,12 @@ export interface ImportedScheduler extends Imported {
 }
 
 export interface Target {
-  /** Runs before anything else. @param jobIds the jobs that will be offered */
+  /**
+   * Runs before the other methods.
+   * @param jobIds the jobs that may be imported
+   */
   prepare?(jobIds: ReadonlySet<string>): Promise<void>;
-  /** Stores the jobs in their order. */
+  /** Stores the jobs in order. */
   jobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>>;
   /** Never overwrites anything in the mesh. */
   scheduler(scheduler: BullScheduler): Promise<ImportedScheduler | Left>;

@@ -13,7 +13,7 @@ export type ChildMessage =
   | { readonly kind: "started" }
   /** The child cannot start or continue. `exitLine` gives the reason. */
   | { readonly kind: "failed"; readonly exitLine: string }
-  /** The PID of the Redis that the keeper started. */
+  /** The PID of the Redis server that the Redis supervisor started. */
   | { readonly kind: "redis"; readonly pid: number }
   /** A node has reloaded its handlers, or `fault` explains why it could not. */
   | { readonly kind: "handlers-renewed"; readonly fault: string | undefined }
@@ -37,14 +37,14 @@ export type ProcessOutcome = readonly string[] | ProcessRejectionReason;
 export interface HeldNode {
   readonly id: string;
   readonly state: HeldState;
-  /** Undefined while it has no process. */
+  /** Undefined while the node has no process. */
   readonly pid: number | undefined;
 }
 
 export type ParentMessage =
   /** Tells a node to reload its handlers. */
   | { readonly kind: "renew-handlers" }
-  /** The nodes that are currently held. Sent on every change. */
+  /** The nodes that a chaos action is holding. Sent on every change. */
   | { readonly kind: "held"; readonly held: readonly HeldNode[] }
   | { readonly kind: "answer"; readonly request: number; readonly outcome: ProcessOutcome };
 

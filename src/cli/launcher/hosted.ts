@@ -6,7 +6,7 @@ import type { ChildMessage } from "./child-message.js";
 import { keepHeapHeadroom } from "./heap-headroom.js";
 import { tuneOptimizer } from "./optimizer.js";
 
-/** Something that runs until it is stopped. */
+/** A node or gateway that runs until it is stopped. */
 export interface Running {
   stop(): Promise<void>;
 }
@@ -28,7 +28,7 @@ export async function host(options: HostOptions): Promise<void> {
   if (supervised && !process.connected) process.exit(0);
   process.on("uncaughtException", (error) => {
     const line = exitLineOf(error);
-    // Log errors that the user can fix without a stack trace.
+    // If the user can fix the error, log it without a stack trace.
     if (line !== undefined) logger.fatal(line);
     else logger.fatal({ [logField.error]: error }, "stopped by an unhandled error");
     void tell({ kind: "failed", exitLine: reasonLineOf(error) }).then(() => process.exit(1));

@@ -22,7 +22,7 @@ export class NodeProcesses {
     this.#onChange = onChange;
   }
 
-  /** Executes the order. For a kill, resolves once the process has exited. */
+  /** Executes a process command. For a kill, resolves once the process has exited. */
   async obey(order: ProcessOrder): Promise<ProcessOutcome> {
     if (order.action === "release-all") return this.releaseAll();
     const { id, action, forMs } = order;
@@ -50,7 +50,7 @@ export class NodeProcesses {
     return [id];
   }
 
-  /** Releases every held node and returns their IDs. */
+  /** Resumes or restarts every frozen or killed node, and returns their IDs. */
   releaseAll(): readonly string[] {
     const ids = [...this.#held.keys()];
     for (const id of ids) this.#release(id);

@@ -6,7 +6,10 @@ import { setFlagsFromString } from "node:v8";
 const CHECK_EVERY_MS = 250;
 /** A check that is this late counts as a sign of starvation. */
 const LATE_MS = 40;
-/** Starvation begins when the share of late checks reaches the first and ends below the second. */
+/**
+ * Starvation begins when the share of late checks reaches `STARVED_SHARE`, and ends when it falls below
+ * `RECOVERED_SHARE`.
+ */
 const STARVED_SHARE = 0.3;
 const RECOVERED_SHARE = 0.1;
 const CHECK_WEIGHT = 0.2;

@@ -75,7 +75,7 @@ export async function freePortRun(count: number): Promise<number> {
   );
 }
 
-/** Returns " by <holder>", or "" if the holder of the port is unknown. */
+/** Returns " by <owner>", or "" if the owner of the port is unknown. */
 function by(port: number): string {
   const holder = holderOf(port);
   return holder === undefined ? "" : ` by ${holder}`;

@@ -1,4 +1,5 @@
-// The gateway's side of its IPC channel to `up`. It sends orders for node processes and tracks which are held.
+// The gateway's side of its IPC channel to `up`. It sends commands for node processes, and tracks which nodes
+// are frozen or killed.
 import {
   type HeldState,
   type ProcessAction,

@@ -1,4 +1,4 @@
-// Inspects local processes through /proc, to find the holder of a port and the leftover processes of a mesh.
+// Inspects local processes through /proc, to find the owner of a port and the leftover processes of a mesh.
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import path from "node:path";
 
@@ -38,7 +38,7 @@ export function connectionOn(port: number): PortConnection | undefined {
   return { process: ownerOf(sockets) };
 }
 
-/** Describes the holder of a port. Undefined if unknown. */
+/** Describes the process or connection that uses a port. Undefined if unknown. */
 export function holderOf(port: number): string | undefined {
   const listener = listenerOn(port);
   if (listener !== undefined) return processLine(listener);

@@ -73,11 +73,11 @@ export interface GroupStart {
 }
 
 export interface GroupProgress {
-  /** Names, in order. */
+  /** The names of the group's children, in order. */
   readonly group: readonly string[];
   /** Whether every child in the group is running. */
   readonly runs: boolean;
-  /** Children started so far. */
+  /** The number of children started so far. */
   readonly started: number;
 }
 

@@ -208,7 +208,7 @@ export class SupervisedChild {
 
   #onExit(how: string): void {
     this.#process = undefined;
-    // A keeper that was killed leaves its Redis behind.
+    // If the Redis supervisor was killed, its Redis is still running.
     killQuietly(this.#redisPid, "SIGTERM");
     this.#redisPid = undefined;
     this.#spec.onEnded?.();

@@ -9,7 +9,7 @@ interface Listed {
   readonly description: string;
   /** The sizes that the user can set, with their defaults. */
   readonly sizes: Partial<Sizes>;
-  /** Defaults with --pause, which last long enough for the user to look. */
+  /** Defaults for --pause, which give the user time to inspect the mesh. */
   readonly whenPaused?: Partial<Sizes>;
   /** Imported lazily because other commands do not need it. */
   readonly load: () => Promise<Scenario>;

@@ -13,7 +13,7 @@ const NODES = 3;
 const AROUND_MS = 2_000;
 /** Target for the median of the longest wait in each leadership transfer. */
 const PROMISED_WAIT_MS = 300;
-/** A busy machine cannot explain a wait longer than this. */
+/** The limit for that median, even on a busy machine. */
 const BUSY_WAIT_MS = 5_000;
 
 interface Restart {

@@ -173,7 +173,7 @@ export class ScenarioMesh {
 
   #placeOf(id: string): NodePlace {
     const place = nodePlaces(this.#config).find((one) => one.id === id);
-    if (place === undefined) throw new Error(`${id} is no founder`);
+    if (place === undefined) throw new Error(`${id} is not an initial member`);
     return place;
   }
 

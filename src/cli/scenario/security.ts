@@ -17,7 +17,7 @@ export async function secure(
 ): Promise<string> {
   const { folder } = tls;
   const { tokensFile } = access;
-  if (folder === undefined || tokensFile === undefined) throw new Error("the config wants neither");
+  if (folder === undefined || tokensFile === undefined) throw new Error("the config must set tls.folder and access.tokensFile");
   const certificates = new CertificateFolder(folder, mesh);
   await certificates.init();
   const issue = (role: "node" | "gateway" | "client", name: string): Promise<string> =>

@@ -7,9 +7,9 @@ import type { Outcome, Scenario, Stage } from "./scenario.js";
 import { median } from "./statistics.js";
 import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";
 
-/** The target on an idle machine with default settings. */
+/** The target time to reassign a killed node's tasks, on an idle machine with default settings. */
 const PROMISED_MS = 1_500;
-/** The limit even on a busy machine. */
+/** The limit for that time, even on a busy machine. */
 const BOUND_MS = 5_000;
 /** Shorter than the default, so that the expiry is quick to watch. */
 const LEASE_MS = 6_000;

@@ -15,7 +15,7 @@ export class LiveLines {
     this.#out = out;
   }
 
-  /** Whether anything can be shown. */
+  /** Whether the output is a terminal that can show live lines. */
   get isShown(): boolean {
     return isScreen(this.#out);
   }

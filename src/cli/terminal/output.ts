@@ -22,7 +22,7 @@ export function screenSize({ columns, rows }: NodeJS.WriteStream): {
   return { columns: columns > 0 ? columns : 80, rows: rows > 0 ? rows : 24 };
 }
 
-/** Colour is on for such terminals unless NO_COLOR is set (https://no-color.org). */
+/** Colour is on for terminals with cursor control, unless NO_COLOR is set (https://no-color.org). */
 function isColourful(out: NodeJS.WriteStream): boolean {
   const noColor = process.env["NO_COLOR"];
   return isScreen(out) && (noColor === undefined || noColor === "");

@@ -19,8 +19,8 @@ const INSTALL_TIMEOUT_MS = 300_000;
 /** Lets apt fail, and the next method take over, if the distribution's Redis is too old. */
 const APT_REQUIREMENT = "redis-server (>= 5:6.2)";
 
-// policy-rc.d with exit code 101 forbids packages to start services (Debian policy of invoke-rc.d).
-// It is removed again, and one that was there before is left as it is.
+// A policy-rc.d that exits with 101 stops packages from starting services (see Debian's invoke-rc.d). The
+// script removes its own file afterwards, and leaves an existing one unchanged.
 const APT_SCRIPT = `
 set -e
 export DEBIAN_FRONTEND=noninteractive RUNLEVEL=1

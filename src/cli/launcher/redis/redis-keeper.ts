@@ -81,7 +81,7 @@ function serverArgs(folder: string, port: string, log: string): string[] {
   return Object.entries(settings).flatMap(([name, value]) => [`--${name}`, value]);
 }
 
-// Stops a Redis left behind by a killed keeper. Two servers would corrupt the append-only file.
+// Stops a Redis left behind by a killed supervisor. Two servers would corrupt the append-only file.
 async function stopLeftBehind(folder: string): Promise<void> {
   const info = readRedisInfo(folder);
   if (info === undefined) return;

@@ -19,7 +19,7 @@ export async function redisPort(
   const known = readRedisInfo(folder);
   const before = known === undefined ? undefined : portOf(known);
   const port = configured ?? before ?? (await freePortRun(1));
-  // A leftover Redis of ours is stopped before the new one starts.
+  // The port may be in use by this mesh's leftover Redis, which is stopped before the new one starts.
   const isOwn = known !== undefined && port === before && runsStill(known);
   const setting = `TASKMESH_REDIS_PORT or redis.port`;
   if (!isOwn) await checkPorts([{ host: HOST, port, setting }], say);
