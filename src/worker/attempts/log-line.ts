@@ -47,7 +47,7 @@ function textOf(value: unknown): string {
 /**
  * A token bucket for a task's log lines, which counts the lines that it drops.
  *
- * Invariant: 0 <= tokens <= LINES_AT_ONCE.
+ * Invariant: 0 <= tokens <= `LINES_AT_ONCE`.
  */
 export class LineAllowance {
   #tokens = LINES_AT_ONCE;

@@ -56,7 +56,7 @@ export interface ChildRequest {
   readonly dataJson: string;
   /** `ChildOptions` without `key`. Dates are strings. */
   readonly optionsJson: string;
-  /** Distinguishes the child from the handler's other children of its type. The same in every attempt. */
+  /** Distinguishes the child from the handler's other children of its type. It is the same in every attempt. */
   readonly child: string;
   /** An earlier run submitted the child, so only its ID is needed. */
   readonly exists?: true;
@@ -154,7 +154,7 @@ export class MeshRequests implements StepStore {
   readonly #track: Track;
   readonly #inFlight = new Set<PendingRequest>();
   #inFlightLength = 0;
-  /** The ends of the list of unsent requests. */
+  /** The head and tail of the list of unsent requests. */
   #first: PendingRequest | undefined;
   #last: PendingRequest | undefined;
 
@@ -246,7 +246,7 @@ export class MeshRequests implements StepStore {
     signal.throwIfAborted();
     if (answer.kind === "refused") throw new MeshRequestError(answer);
     if (isOf(kind, answer)) return answer;
-    throw new Error(`a request for ${kind} was answered with ${answer.kind}`);
+    throw new Error(`a request for ${kind} received a response of kind ${answer.kind}`);
   }
 
   #enqueue(request: MeshRequest): Promise<MeshAnswer> {
@@ -302,7 +302,7 @@ function isOf<Kind extends MeshAnswer["kind"]>(
   return answer.kind === kind;
 }
 
-// OpenQuestions tracks handler requests that await a response from another thread or process.
+// `OpenQuestions` tracks handler requests that await a response from another thread or process.
 
 /** Identifies a request among those of one sender. */
 export type QuestionNumber = number;
@@ -318,7 +318,7 @@ export class OpenQuestions {
     this.#waiting = waiting;
   }
 
-  /** @param send sends the request with this number */
+  /** @param send sends the request with this ID */
   ask(send: (question: QuestionNumber) => void): Promise<MeshAnswer> {
     this.#last += 1;
     const question = this.#last;

@@ -8,16 +8,16 @@ import type { OpenWait, Suspender } from "./suspender.js";
 export type FindStep = (step: Pick<StoredStep, "kind" | "name">) => Promise<StoredStep | undefined>;
 
 export interface WatchedWait<Outcome> extends OpenWait {
-  /** By this time of `monotonicMs`, its duration has certainly passed. */
+  /** The `monotonicMs` time by which the wait's duration has certainly elapsed. */
   readonly dueMs?: number | undefined;
   /** Returns undefined if the wait has not finished. */
   readonly check: (find: FindStep, isDue: boolean) => Promise<Outcome | undefined>;
 }
 
 const POLL_MS = 1_000;
-/** For a wait that is due while the run is idle, in case the run becomes busy again. */
+/** The recheck interval for a wait that is due while the run is idle, in case the run becomes busy again. */
 const RECHECK_MS = 20;
-/** A long record is slow to read, so polling takes at most this share of the time. */
+/** A long step log is slow to read, so polling takes at most this fraction of the time. */
 const POLL_SHARE = 0.05;
 
 export class OpenWaits {
@@ -35,7 +35,7 @@ export class OpenWaits {
     this.#suspender = suspender;
   }
 
-  /** Resolves only if the wait ends during this run. */
+  /** Resolves only if the wait finishes during this run. */
   watch<Outcome>(wait: WatchedWait<Outcome>): Promise<Outcome> {
     return new Promise((resolve, reject) => {
       this.#checks.set(wait, async (find, isDue) => {
@@ -66,7 +66,7 @@ export class OpenWaits {
     for (const { dueMs } of this.#checks.keys()) this.#pollBy(dueMs);
   }
 
-  /** The handler has finished, so nothing depends on the waits that it left behind. */
+  /** Drops all waits. The handler has finished, so nothing depends on them. */
   clear(): void {
     for (const wait of this.#checks.keys()) this.#remove(wait);
     this.stop();

@@ -18,12 +18,15 @@ export const DEFAULT_MAX_RESULT_BYTES = 1_048_576;
 export const MAX_ERROR_NAME_LENGTH = 128;
 export const MAX_ERROR_MESSAGE_LENGTH = 4_096;
 export const MAX_ERROR_STACK_LENGTH = 8_192;
-/** Limits of the errors that an error wraps. Their names and codes are limited like its name. */
+/** Limits on the errors that an error wraps. Their names and codes have the same limit as its name. */
 export const MAX_WRAPPED_ERRORS = 16;
 export const MAX_WRAPPED_MESSAGE_LENGTH = 512;
 /** Maximum number of stacks kept for an error and its causes. */
 const MAX_CAUSES = 5;
-/** Longer strings are not truncated, because V8 would flatten them first, which could exhaust the heap. */
+/**
+ * Longer strings are replaced rather than truncated, because V8 would flatten them first, which could exhaust
+ * the heap.
+ */
 export const MAX_READ_LENGTH = 16_777_216;
 const CAUSED_BY = "\ncaused by: ";
 

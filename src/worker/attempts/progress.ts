@@ -4,11 +4,14 @@ import { MAX_PROGRESS_BYTES } from "../../contract/worker-protocol.js";
 import { describeThrown } from "./outcome.js";
 
 export type Progress =
-  /** `data` is JSON text. A number outside 0 to 100 has both: it is clamped, and kept as data. */
+  /**
+   * `data` is JSON text. A number outside 0 to 100 sets both fields: `percent` is clamped, and `data` has the
+   * original.
+   */
   | { readonly kind: "valid"; readonly percent?: number; readonly data?: string }
   | { readonly kind: "invalid"; readonly warning: string };
 
-/** Never throws: released handlers may report values such as `0 / 0`, which must not fail them. */
+/** Never throws, because handlers in production may report values such as `0 / 0`, which must not fail them. */
 export function progressOf(value: unknown): Progress {
   if (typeof value === "number") {
     if (Number.isNaN(value)) return invalid("it is NaN");
@@ -27,7 +30,7 @@ export function progressOf(value: unknown): Progress {
   return fault === undefined ? { kind: "valid", data } : invalid(fault);
 }
 
-/** Why the mesh cannot store this progress, if it cannot. */
+/** Returns the reason why the mesh cannot store this progress, or undefined if it can. */
 export function progressFault(
   percent: number | undefined,
   data: string | undefined,
@@ -44,7 +47,7 @@ export function clampedPercent(percent: number): number {
   return Math.min(100, Math.max(0, percent));
 }
 
-/** The warning in the task's log. */
+/** Formats the warning for the task's log. */
 export function ignoredProgress(fault: string): string {
   return `progress was ignored: ${fault}; pass a number, or JSON of at most ${MAX_PROGRESS_BYTES} bytes`;
 }

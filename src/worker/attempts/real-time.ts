@@ -1,9 +1,10 @@
-// The clock and timers of the step runtime. They are captured now, because a test's fake timers replace them.
+// The clock and timers of the step runtime. They are captured at load time, because a test's fake timers
+// replace them.
 import { performance } from "node:perf_hooks";
 import timers from "node:timers";
 import { startTimeout, type Timers } from "./long-timeout.js";
 
-/** A suspended run must not keep the process of a stopped worker alive for longer. */
+/** Longer timers are unreferenced, so that a suspended run does not keep a stopped worker's process alive. */
 const KEEPS_PROCESS_MS = 15_000;
 
 const { setTimeout, clearTimeout } = timers;

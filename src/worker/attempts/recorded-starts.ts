@@ -1,13 +1,14 @@
-// The steps and waits of a record, in the order in which they started.
+// The recorded steps and waits, in the order in which they started.
 //
-// A prompted call can still depend on native I/O, as after `Promise.all([io, ctx.step(…)])`. In a replay the
-// step is the faster of the two, so another branch could overtake this one. The start times reveal that.
+// A call that directly follows an outcome can still depend on native I/O, as after `Promise.all([io,
+// ctx.step(…)])`. In a replay the step is the faster of the two, so another branch could overtake this one. The
+// start times reveal that.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { StepKind } from "../../gen/mesh/v1/steps.js";
 import { type CallRecord, labelFor } from "./call-record.js";
 import type { StepLog, StoredStep } from "./step-log.js";
 
-/** The steps and waits that a replay calls again: no markers, early events or steps inside steps. */
+/** The steps and waits that a replay calls again. Excludes markers, early events and nested steps. */
 export function handlerSteps(log: StepLog): StoredStep[] {
   const nested = Array.from(log.markers("nested:"), ([, { position, value = '""' }]) => {
     const outer = log.find(StepKind.RUN, JSON.parse(value) as string);
@@ -30,7 +31,9 @@ export class RecordedStarts {
     this.#firstAtMs = this.#steps.at(-1)?.startedAtMs ?? 0;
   }
 
-  /** If a step that started by `atMs` has not been repeated, returns how long after the first it started. */
+  /**
+   * If a step that started by `atMs` has not been repeated, returns its start time relative to the first step.
+   */
   missingBefore(atMs: number): number | undefined {
     for (let next = this.#steps.at(-1); next !== undefined; next = this.#steps.at(-1)) {
       if (!this.#calls.counts.has(labelFor(next)))

@@ -15,7 +15,7 @@ export class RenamedChildren {
   readonly #claimed = new Set<string>();
   /** By type, the IDs of the existing children by the digest of their data. */
   readonly #byType = new Map<string, Promise<ReadonlyMap<string, readonly string[]>>>();
-  /** The last of these is a call that this run has not made. */
+  /** The recorded calls that remain to be checked. The last element is a call that this run has not made. */
   #recorded: RecordedCall[] | undefined;
 
   constructor(mesh: MeshRequests, run: RunState) {
@@ -41,7 +41,7 @@ export class RenamedChildren {
   /** Whether an existing child has the type and data of this new one, and belongs to no other call. */
   async hasTwin({ type, dataJson }: ChildRequest): Promise<boolean> {
     const twins = (await this.#existing(type)).get(shortDigest(dataJson)) ?? [];
-    // A parallel branch may still claim the twin, or catch up with the record.
+    // A parallel branch may still claim the duplicate, or catch up with the record.
     const untilMs = monotonicMs() + maxWaitMs(0);
     while (this.isBehindRecord && twins.some((id) => !this.#claimed.has(id))) {
       if (monotonicMs() >= untilMs) return true;

@@ -1,4 +1,5 @@
-// Makes a replay follow its record, although native timers and I/O could change the order of events.
+// Makes a replay follow its record, although native timers and I/O could change the order of events. A call is
+// unprompted if a native timer or I/O triggered it, rather than the outcome of another call.
 //
 // 1. An outcome is withheld until the handler has repeated the unprompted calls that preceded it.
 // 2. New work waits until the handler has repeated all of them.
@@ -7,8 +8,8 @@
 // 4. If it is still missing, the code has changed. That is allowed, unless the call had won a race and the
 //   handler now does something new instead.
 // 5. New work in the middle of the record also waits, and is tried at the original pace. It is then allowed,
-//   unless it follows a lost race or an inexact copy of an error, or repeats a step that the earlier run gave
-//   up on.
+//   unless it follows a lost race or an inexact copy of an error, or repeats a step that the earlier run did
+//   not retry.
 import { type Call, type CallMarker, type CallRecord, labelOf } from "./call-record.js";
 import { Departures, RESTORE_CODE } from "./departures.js";
 import { startTimer } from "./real-time.js";
@@ -88,7 +89,7 @@ export class Replay implements TurnPolicy {
   readonly #pacedTo = new Map<number, number>();
   /** For each run, the first marker before which an outcome has been delivered too early. */
   readonly #rushedAt = new Map<number, number>();
-  /** For each call that a marker names, the position of the last that names it as open, or -1. */
+  /** For each call that a marker names, the position of the last marker that lists it as open, or -1. */
   readonly #listedAt = new Map<string, number>();
   /** Calls that a deploy added in front of a marker. Their outcomes cannot wait for it. */
   readonly #added = new Set<string>();
@@ -160,7 +161,7 @@ export class Replay implements TurnPolicy {
     return this.#listedAt.has(key);
   }
 
-  /** Whether the call was open when the handler made an unprompted one. */
+  /** Whether the call was open when the handler made an unprompted call. */
   wasOpen({ key }: Pick<Call, "key">): boolean {
     return (this.#listedAt.get(key) ?? -1) >= 0;
   }
@@ -172,7 +173,7 @@ export class Replay implements TurnPolicy {
     this.#missed = this.#missed.filter((marker) => marker.position >= position);
   }
 
-  /** Resolves when a call that the record does not have may take effect. */
+  /** Resolves when a call that is not in the record may take effect. */
   admit(call: Call): Promise<void> | undefined {
     const after = this.#latest;
     const isAtEnd = !this.expectsCalls && this.#missed.length === 0 && !this.#continuesAfter(after);
@@ -195,7 +196,10 @@ export class Replay implements TurnPolicy {
     });
   }
 
-  /** For a call that cannot be held. Returns false, and ends the run, if it may be on a wrong branch. */
+  /**
+   * Checks a call that cannot be delayed. Returns false, and aborts the run, if the call may be on the wrong
+   * branch.
+   */
   allows({ label }: Pick<Call, "label">): boolean {
     const [missed] = this.#missed;
     if (missed === undefined) return true;
@@ -207,8 +211,8 @@ export class Replay implements TurnPolicy {
   }
 
   /**
-   * Like `allows`, for the first submission of its type after an error. The earlier run would have marked it,
-   * so one that no marker names is new.
+   * Like `allows`, for the first submission of its type after an error. The earlier run would have written a
+   * marker for it, so a submission without one is new.
    */
   allowsAfterError(call: Call): boolean {
     const after = this.#latest;

@@ -56,7 +56,7 @@ const WORTHLESS = givenBack("it was told to stop");
 
 /**
  * Runs one attempt. Its synchronous part runs before this returns. Never rejects. After a stop order, only a
- * result can be reported. See `StopOrder.voidsResult`.
+ * successful result can be reported. See `StopOrder.voidsResult`.
  */
 export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
   const { assignment, order, maxResultBytes } = options;
@@ -67,7 +67,8 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   } catch {
     return { kind: "failure", failure: failure("BadData", "the task's data is not JSON", false) };
   }
-  // Checked last, in the thread of the handler: a pause may have been acknowledged after the limit.
+  // This is checked last, in the handler's thread, because a pause may have been acknowledged after the start
+  // deadline.
   if (isLate(assignment)) return RETURNED;
   // A replay would restart the native timers of such a task, so its runs continue in place if they can.
   const hasNativeWork = assignment.resumed === true && resumable.has(taskId);
@@ -136,7 +137,7 @@ async function suspensionOf(
   });
 }
 
-/** Calls the handler without any effect. See `RunState.voidIndependentErrors`. */
+/** Calls the handler without side effects. See `RunState.voidIndependentErrors`. */
 async function probe(options: RunHandlerOptions, plan: ReplayPlan): Promise<boolean> {
   const context = new AttemptContext(options, plan);
   await callHandler(options, parseData(options.assignment), context).catch(() => undefined);
@@ -198,7 +199,10 @@ function runChain(
   });
 }
 
-/** Lets middleware report a result that would kill the task, or convert it from `error.result`. */
+/**
+ * Throws if the result cannot be stored, which would make the task dead. Middleware can then report the result,
+ * or convert it from `error.result`.
+ */
 function requireStorable(result: unknown, maxResultBytes: number): void {
   const stored = resultOf(result, maxResultBytes);
   if (stored.kind === "result") return;

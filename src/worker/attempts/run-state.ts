@@ -33,7 +33,7 @@ export interface RunOptions {
   /** Whether the worker is shutting down. */
   readonly isDraining: () => boolean;
   readonly onInterrupted: (interruption: Interruption) => void;
-  /** The suspended run has made a call, returned or thrown. */
+  /** Called when the suspended run makes a call, returns or throws. */
   readonly onLife: () => void;
 }
 
@@ -41,7 +41,9 @@ export interface RunOptions {
 const REPLAY_LINGER_MS = 1_000;
 /** A waiting replay wakes its task itself. This is a fallback in case its worker has exited. */
 const REPLAY_BACKSTOP_MS = 10_000;
-/** The time for all probes of a failed attempt. Errors that are still in doubt then count as handled. */
+/**
+ * The time limit for all probes of a failed attempt. Errors that are still unresolved then count as handled.
+ */
 const PROBES_MS = 10_000;
 
 const HANDLER_END = "the end of the handler";
@@ -108,7 +110,7 @@ export class RunState {
     return this.#isAbandoned;
   }
 
-  /** The run ends in a snooze or is abandoned, whatever its handler does. */
+  /** Whether the run will finish with a snooze or be abandoned, regardless of what its handler does. */
   get isCutShort(): boolean {
     return this.#isAbandoned || this.suspender.snoozeMs !== undefined;
   }
@@ -142,14 +144,14 @@ export class RunState {
     if (call.isUnprompted && !this.replay.knows(call)) this.calls.mark(call);
   }
 
-  /** Like `admit`, for a call that the record does not store, which a replay therefore cannot hold back. */
+  /** Like `admit`, for a call that the record does not store, which a replay therefore cannot delay. */
   async admitRequest(call: Call): Promise<void> {
     if (this.isProbe) return;
     const followsError = this.failures.isFirstSinceError(call.label);
     if (!this.replay.knows(call)) {
       if (this.#restartsFor(call) || !this.replay.allows(call)) return never();
       if (followsError && !this.replay.allowsAfterError(call)) return never();
-      // It may be the branch that a race or an error has led to.
+      // The call may be on a branch that a race or an error selected.
       if (followsError || this.calls.isContested(call)) this.calls.mark(call);
     }
     await this.calls.written;
@@ -168,7 +170,7 @@ export class RunState {
   resume(): void {
     this.suspender.resume();
     this.turns.schedule();
-    // The calls that woke the task come before the waits that have ended since.
+    // Let the calls that woke the task run before the waits that have finished since then.
     void this.suspender.track(async () => {
       await new Promise((resolve) => setImmediate(resolve));
       await this.waits.poll();
@@ -185,8 +187,9 @@ export class RunState {
   }
 
   /**
-   * Called when the attempt fails. Voids the errors that no call depended on, so that the next attempt runs
-   * their steps again. Parallel branches make calls too, so finding them takes a run without those errors.
+   * Called when the attempt fails. Discards the stored errors that no call depended on, so that the next
+   * attempt runs their steps again. Parallel branches make calls too, so finding those errors requires a run
+   * without them.
    * @param probe calls the handler again, and returns whether it repeated all its calls
    */
   async voidIndependentErrors(probe: (plan: ReplayPlan) => Promise<boolean>): Promise<void> {

@@ -21,8 +21,8 @@ export class StartLimitTimer {
   #timer: NodeJS.Timeout | undefined;
 
   /**
-   * @param waiting oldest first
-   * @param onLate must return all waiting prefetched tasks, or newer ones would overtake the late one
+   * @param waiting the waiting tasks, oldest first
+   * @param onLate must hand back all waiting prefetched tasks, or newer ones would overtake the late one
    */
   constructor(waiting: () => Iterable<StartLimited>, onLate: () => void) {
     this.#waiting = waiting;

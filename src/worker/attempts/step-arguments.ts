@@ -1,4 +1,4 @@
-// Validates the arguments and results of steps and waits. A mistake fails the task without a retry.
+// Validates the arguments and results of steps and waits. An invalid one fails the task without a retry.
 import {
   RESERVED_STEP_PREFIX,
   STEP_LIMITS,
@@ -23,7 +23,7 @@ export interface StepPolicy {
   readonly timeoutMs: number | undefined;
   /** Undefined if the step shares the attempts of its task. */
   readonly maxAttempts: number | undefined;
-  /** The wait after the step's nth failure. */
+  /** The delay after the step's nth failure. */
   readonly backoffMs: (failures: number) => number;
 }
 
@@ -48,7 +48,7 @@ export function calledTwice(method: string, name: string): Error {
   return new NonRetryableError(`ctx.${method}("${name}") was called twice in one run; ${remedy}`);
 }
 
-/** A negative duration is zero, because `deadline - Date.now()` is negative on replay. */
+/** A negative duration counts as zero, because `deadline - Date.now()` is negative on replay. */
 export function checkedDuration(field: string, ms: unknown): number {
   if (typeof ms === "number" && ms <= SUBMISSION_LIMITS.aheadMs) return Math.max(0, Math.ceil(ms));
   throw new NonRetryableError(`${field} must be a number of milliseconds, at most 10 years`);

@@ -5,7 +5,7 @@ import { propertyOf } from "./outcome.js";
 export const MAX_PROPERTY_LENGTH = 1_024;
 export const MAX_PROPERTIES = 50;
 const MAX_DEPTH = 5;
-/** For all the objects and arrays of one error, in characters of JSON. */
+/** The total limit for the objects and arrays of one error, in characters of JSON. */
 const MAX_NESTED_LENGTH = 4_096;
 /** Properties that are kept for any object, such as a `Response`. */
 export const CODES = ["code", "status", "statusCode"];
@@ -20,7 +20,7 @@ const PROBED = new Set(["then", "toJSON"]);
 export class ErrorData {
   #leftLength = MAX_NESTED_LENGTH;
 
-  /** Returns what is stored of an error's property, or undefined. */
+  /** Returns the storable copy of an error's property, or undefined if it is omitted. */
   of(key: string, value: unknown): unknown {
     return isSmallJson(value) ? value : (this.#copy(key, value, MAX_DEPTH) ?? codesOnly(value));
   }
@@ -51,7 +51,7 @@ export class ErrorData {
   }
 }
 
-/** Rebuilds stored data. `onMissing` is called when something that the original may have had is read. */
+/** Rebuilds stored data. `onMissing` is called on a read of a property that may have been omitted. */
 export function restoreData(stored: unknown, onMissing: () => void): unknown {
   if (typeof stored !== "object" || stored === null) return stored;
   if (Array.isArray(stored)) return stored.map((item) => restoreData(item, onMissing));

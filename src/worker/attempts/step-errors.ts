@@ -13,7 +13,7 @@ const MAX_CAUSES = 3;
 /** The property that holds the name of the error's class. */
 const CLASS = "taskmesh:class";
 const CAUSE = "taskmesh:cause";
-/** The names of the properties that were not stored. */
+/** The property that lists the properties that were not stored. */
 const OMITTED = "taskmesh:omitted";
 const MAX_OMITTED_LENGTH = 100;
 /** These are often not enumerable, or are getters of the class. */

@@ -1,7 +1,7 @@
 // Stores the errors of steps. Each is stored before the handler sees it, so a replay takes the same branch.
 //
-// When the attempt fails, a second marker voids the errors that the handler rethrew or that none of its calls
-// depended on. The next attempt runs those steps again.
+// When the attempt fails, a second marker voids (invalidates) the errors that the handler rethrew or that none
+// of its calls depended on. The next attempt runs those steps again.
 import { createHash } from "node:crypto";
 import type { Call } from "./call-record.js";
 import { NonRetryableError } from "./handler.js";
@@ -30,7 +30,7 @@ export interface Failure {
 
 export class StepFailures {
   readonly #log: StepLog;
-  /** The number of stored failures that this run has passed, by step. */
+  /** The number of stored failures that this run has consumed, by step. */
   readonly #counts = new Map<string, number>();
   /** By step, the stored failure that its latest call received. */
   readonly #replayed = new Map<string, Failure>();
@@ -119,7 +119,7 @@ export class StepFailures {
     this.#recent.push(failure);
   }
 
-  /** The handler has made a call. */
+  /** Records that the handler made a call in `turn`. */
   continued(turn: number): void {
     if (this.#recent.length === 0) return;
     for (const failure of this.#recent)
@@ -127,7 +127,7 @@ export class StepFailures {
     this.#recent = [];
   }
 
-  /** The step has no attempts left, so the task must not retry it. */
+  /** Records that the step has no attempts left, so the task must not retry it. */
   exhausted({ error, step }: Failure): void {
     this.#final.set(error, step);
   }
@@ -157,8 +157,8 @@ export class StepFailures {
   }
 
   /**
-   * Voids the unhandled errors of a run that ends with `thrown`. Any other error may have led to a fallback,
-   * which a retry would duplicate.
+   * Voids the unhandled errors of a run that throws `thrown`. Any other error may have led to a fallback, which
+   * a retry would duplicate.
    */
   voidUnhandled(thrown: unknown): Promise<void> {
     const sources = sourcesOf(thrown);

@@ -46,7 +46,7 @@ export class StepLog {
     return this.#steps !== undefined;
   }
 
-  /** What earlier runs stored. Empty until `load` has resolved. */
+  /** The steps that earlier runs stored. Empty until `load` has resolved. */
   get steps(): readonly StoredStep[] {
     return this.#steps ?? [];
   }
@@ -83,8 +83,8 @@ export class StepLog {
   }
 
   /**
-   * Resolves with the step's position once it is durable. Concurrent calls to the mesh could
-   * overtake each other, so only one group of writes is in flight.
+   * Resolves with the step's position once it is durable. Concurrent calls to the mesh could be reordered, so
+   * only one batch of writes is in flight.
    */
   async append(step: NewStep): Promise<number> {
     const position = (this.#nextPosition += 1);

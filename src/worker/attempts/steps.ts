@@ -52,7 +52,7 @@ export interface Positioned<Value> {
 export interface ChildrenWait<Children> {
   /** Returns undefined while a child is unfinished. */
   readonly check: () => Promise<Positioned<Children> | undefined>;
-  /** Whether an earlier run has passed it. */
+  /** Whether an earlier run has already completed this wait. */
   readonly isPassed: () => boolean;
 }
 
@@ -69,7 +69,7 @@ const UNPOSITIONED = 2 ** 32;
 const TIMED_OUT = "true";
 /** A backoff up to this long keeps its slot. */
 const SHORT_BACKOFF_MS = 1_000;
-/** How often a replay repeats the last error of a step. */
+/** The maximum number of times that a replay repeats the last error of a step. */
 const MAX_REPEATS = 1_000;
 
 export class Steps {
@@ -87,7 +87,7 @@ export class Steps {
     this.run = new RunState({ ...options, onInterrupted });
   }
 
-  /** A wait for direct children ends no later than one for all descendants, so it takes precedence. */
+  /** A wait for direct children finishes no later than one for all descendants, so it takes precedence. */
   #awaitsOnlyDescendants(): boolean {
     return [...this.run.suspender.waits].every(
       ({ children, descendants }) => children !== true || descendants === true,
@@ -128,7 +128,7 @@ export class Steps {
     return status === StepStatus.TIMED_OUT ? undefined : ((valueOf(value) ?? null) as Value);
   }
 
-  /** @param start is called synchronously, and fixes the children that the wait covers */
+  /** @param start is called synchronously, and determines the children that the wait covers */
   async waitForChildren<Children>(
     options: ChildrenOptions | undefined,
     start: (descendants: boolean) => ChildrenWait<Children>,
@@ -219,7 +219,7 @@ export class Steps {
     return run.isAbandoned ? never() : value;
   }
 
-  /** Ends the run without using an attempt, once its steps have committed. Returns the delay. */
+  /** Suspends the run without using an attempt, once its steps have committed. Returns the delay. */
   #endAfter(ms: number): number {
     const { suspender, failures, isProbe } = this.run;
     if (isProbe) return ms;
@@ -284,7 +284,9 @@ export class Steps {
     return outcome;
   }
 
-  /** A retry helper may try more often in a replay. If the earlier run gave up, the step fails again. */
+  /**
+   * A retry helper may try more often in a replay. If the earlier run stopped retrying, the step fails again.
+   */
   async #repeated(call: Call, last: Failure): Promise<Failure | undefined> {
     const { run } = this;
     const { position, repeats = 0 } = last;
@@ -321,7 +323,7 @@ export class Steps {
       };
     } catch (error) {
       run.options.store.signal.throwIfAborted();
-      // Nothing can catch it any more.
+      // The handler can no longer catch the error.
       if (run.suspender.isEnding) return never();
       call.isSettling = true;
       const durationMs = Math.round(monotonicMs() - beganMs);
@@ -333,7 +335,7 @@ export class Steps {
     }
   }
 
-  /** A step inside a step is skipped with it, so it needs no turn and its errors are not stored. */
+  /** A nested step is skipped along with its outer step, so it needs no turn and its errors are not stored. */
   async #nested(
     name: string,
     fn: StepFunction,
@@ -397,7 +399,7 @@ export class Steps {
       await run.admit(call, false);
       await run.log.append({ ...wait, value: "", durationMs });
     } else {
-      // An event that came before its wait was not recorded by a run.
+      // An event that arrived before its wait was not recorded by a run.
       if (stored.fence !== 0) run.replay.rejoined(stored.position);
       else if (call.isUnprompted && !run.isProbe) await run.admit(call, true);
       const isOver =

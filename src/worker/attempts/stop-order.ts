@@ -25,8 +25,9 @@ export class StopOrder {
   }
 
   /**
-   * Whether the handler's return value must be ignored. A handler that has the signal may return early
-   * with partial work. One that never asked for it has finished, even if the lease expired meanwhile.
+   * Whether the handler's return value must be ignored. A handler that has the signal may return early with
+   * partial work. One that never accessed the signal has finished its work, even if the lease expired
+   * meanwhile.
    */
   get voidsResult(): boolean {
     return this.isGiven && (this.#reason !== "lease-lost" || this.#controller !== undefined);

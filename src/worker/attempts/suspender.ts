@@ -13,7 +13,7 @@ export interface OpenWait extends Partial<Suspension> {
 
 export interface SuspenderListener {
   suspended(suspension: Suspension, isResumable: boolean): void;
-  /** The suspended run has made a call, returned or thrown. */
+  /** Called when the suspended run makes a call, returns or throws. */
   showedLife(): void;
 }
 
@@ -30,7 +30,7 @@ export class Suspender {
   /** Whether the handler has settled. Its middleware may still continue afterwards. */
   hasFinished = false;
   readonly #listener: SuspenderListener;
-  /** Requests to the mesh. */
+  /** The number of requests to the mesh that are in flight. */
   #inFlight = 0;
   /** The running step functions. */
   readonly #running = new Set<{ readonly hasTimeout: boolean }>();
@@ -51,7 +51,7 @@ export class Suspender {
     this.#listener = listener;
   }
 
-  /** No new step or wait may start. */
+  /** Whether the run is finishing, in which case no new step or wait may start. */
   get isEnding(): boolean {
     return this.#isClosed || this.hasFinished || this.snoozeMs !== undefined;
   }
@@ -64,12 +64,12 @@ export class Suspender {
     return this.#inFlight + this.#running.size > 0;
   }
 
-  /** The run keeps its slot until its handler awaits a call. See awaited-calls.ts. */
+  /** Whether the run keeps its slot until its handler awaits a call. See awaited-calls.ts. */
   get isHeld(): boolean {
     return !this.isEnding && this.minLingerMs() === Infinity;
   }
 
-  /** The handler is active. If the run is suspended, this resolves when it has been resumed. */
+  /** Records that the handler is active. If the run is suspended, this resolves when it has been resumed. */
   awake(): Promise<void> | undefined {
     this.#stopLinger?.();
     this.check();

@@ -12,7 +12,10 @@ export interface Turn {
   readonly call: Call;
   /** The sort key for delivery. */
   readonly order: number;
-  /** The position that stores it. The handler made the calls recorded up to there before it got the outcome. */
+  /**
+   * The position at which the outcome is stored. The handler made the calls recorded up to there before it
+   * received the outcome.
+   */
   readonly position: number;
   /** When an earlier run stored it, in log time. */
   readonly atMs?: number | undefined;
@@ -25,11 +28,14 @@ export interface TurnPolicy {
   /** Whether the turn may be delivered while an earlier one is withheld. */
   mayOvertake(turn: Turn): boolean;
   delivered(turn: Turn): void;
-  /** Nothing more can be delivered, and the handler's microtasks have run. */
+  /** Called when nothing more can be delivered and the handler's microtasks have run. */
   quiet(withheld: readonly Turn[]): void;
 }
 
-/** Captured from the main context, because Jest can fake the one in its sandbox before this module loads. */
+/**
+ * Captured from the main context, because Jest can fake `process.nextTick` in its sandbox before this module
+ * loads.
+ */
 const nextTick = runInThisContext("process.nextTick") as (callback: () => void) => void;
 
 export class Turns {
@@ -50,14 +56,14 @@ export class Turns {
     this.#isPaused = isPaused;
   }
 
-  /** Counts the turns so far. */
+  /** The number of turns so far. */
   get number(): number {
     return this.#number;
   }
 
   /**
-   * The handler makes a call. Returns false if an outcome or an earlier call in the same microtasks
-   * prompted it, and true if something else did, such as a timer or I/O.
+   * Called when the handler makes a call. Returns false if an outcome or an earlier call in the same run of
+   * microtasks triggered it, and true if something else did, such as a timer or I/O.
    */
   enter(): boolean {
     if (this.#isInTurn) return false;

@@ -1,4 +1,5 @@
-// The interface through which a place reports that the tasks of its suspended runs must be assigned again.
+// The interface through which a handler runtime reports that the tasks of its suspended runs must be assigned
+// again.
 
 /** A resumable run, identified by the attempt that suspended it. */
 export interface SuspendedRun {

@@ -1,4 +1,4 @@
-// The executing end of the host protocol, shared by the handler host, pool threads and the SDK. It takes an
+// The executing side of the host protocol, shared by the handler host, pool threads and the SDK. It takes an
 // attempt from its assignment to its report. Its owner only decides when the attempt starts.
 import { UNSTARTED } from "../../contract/worker-protocol.js";
 import type { AbortReason, TaskHandler } from "../attempts/handler.js";
@@ -27,7 +27,7 @@ export interface AttemptRunnerOptions {
   readonly questions?: OpenQuestions;
   /** Lets the supervisor recall attempts that have not started. */
   readonly cell?: Pick<SharedCell, "claim" | "recallsSent"> | undefined;
-  /** Reads commands that have arrived, for handlers that never yield. Default: they are not read. */
+  /** Reads pending commands synchronously, for handlers that never yield. Default: does nothing. */
   readonly readNow?: () => void;
   /** Whether reports include when the handler ran, because attempts wait here for a slot. */
   readonly reportsTimes?: boolean;
@@ -37,7 +37,7 @@ export interface AttemptRunnerOptions {
 
 export interface RunOptions extends Pick<RunHandlerOptions, "middleware" | "around"> {
   readonly handler: TaskHandler;
-  /** The run has been suspended and is waking its task. */
+  /** Called when the suspended run wakes its task. */
   readonly onWake?: () => void;
 }
 
@@ -46,7 +46,7 @@ export type Execute = (
   run: (options: RunOptions) => Promise<AttemptResult>,
 ) => Promise<AttemptResult>;
 
-/** Invariant: each assign gets one report, unless it is recalled. */
+/** Invariant: each assignment gets one report, unless it is recalled. */
 export class AttemptRunner {
   /** Assigned and not started, oldest first. */
   readonly waiting: NumberMap<Assign>;

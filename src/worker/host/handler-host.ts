@@ -109,7 +109,7 @@ export class HandlerHost {
         this.#outbox.add({ kind: "acknowledged", sequence: message.sequence });
         break;
       case "ping":
-        // A blocking handler that polls its signal reads messages too, so wait for a real turn.
+        // A blocking handler that polls its signal reads messages too, so wait for a turn of the event loop.
         own.setImmediate(() => {
           this.#outbox.add({ kind: "pong" });
           this.#outbox.flush();
@@ -144,7 +144,7 @@ export class HandlerHost {
       if (!this.#runner.mayStart) return;
       if (this.#lease.isHeld) this.#start(assign);
       else this.#runner.giveBack(number, NOT_ITS_OWN);
-      // A finished attempt must not time out because the next handler holds up its report.
+      // A finished attempt must not time out because the next handler delays its report.
       if (assign.assignment.timeoutMs > 0 || own.elapsedMs() >= untilMs) return;
     }
   }
@@ -194,8 +194,8 @@ export class HandlerHost {
   }
 }
 
-// How long a host owns its attempts without a message from its node. If the node stalls or exits, the
-// leader reassigns them.
+// `HostLease` tracks how long a host owns its attempts without a message from its node. If the node stalls or
+// exits, the leader reassigns them.
 
 /** Turns of the event loop to wait for a grant that has arrived but has not been read. */
 const TURNS_TO_READ = 2;

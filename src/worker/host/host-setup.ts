@@ -11,7 +11,7 @@ export function raiseNiceness(by: number): void {
   if (process.platform === "linux") setPriority(Math.min(MAX_NICENESS, getPriority() + by));
 }
 
-/** Calls `instead` when a handler signals this process, its parent or its group. */
+/** Calls `instead` in place of `process.kill` when a handler signals this process, its parent or its group. */
 export function interceptOwnSignals(
   instead: (pid: number, signal?: string | number) => never,
 ): void {

@@ -57,7 +57,8 @@ function rejectionOf(error: unknown) {
   return { kind: "refused", code: "failed_to_load", message, type: undefined } as const;
 }
 
-// Intercepts whatever terminates the host, to flush pending messages and report the responsible attempt first.
+// `watchForTheEnd` intercepts whatever terminates the host, so that it first flushes pending messages and
+// reports the responsible attempt.
 
 type Exit = (code?: number | string | null) => never;
 

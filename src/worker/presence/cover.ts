@@ -4,10 +4,7 @@ import { COVER_MS, type Grace } from "./timing.js";
 interface Exposure {
   readonly address: string;
   readonly grace: Grace;
-  /**
-   * Limits how long a host owns its attempts without a message from its node. If the node stalls or exits, the
-   * leader reassigns them.
-   */
+  /** The start of the current unbroken run of exposures with this grace period. */
   readonly sinceMs: number;
   readonly untilMs: number;
 }
@@ -17,12 +14,12 @@ interface Exposure {
  * another would report it as present. All times are from one monotonic clock.
  */
 export class Cover {
-  /** When the cover of each slot ends or ended. */
+  /** The time until which each slot covers the worker. */
   readonly #untilMs = new Map<number, number>();
   /** The latest exposure for each address and grace period. */
   #exposures: readonly Exposure[] = [];
 
-  /** A witness vouched in response to the ping that was sent at `sentAtMs`. */
+  /** Records that a witness attested to the worker's presence, in response to the ping sent at `sentAtMs`. */
   vouched(slot: number, sentAtMs: number): void {
     this.#untilMs.set(slot, sentAtMs + COVER_MS);
   }
@@ -31,7 +28,7 @@ export class Cover {
     this.#untilMs.set(slot, Math.min(nowMs, this.#untilMs.get(slot) ?? -Infinity));
   }
 
-  /** An established stream to `address` ended with a status other than OK. */
+  /** Records that an established stream to `address` closed with a status other than OK. */
   expose(address: string, grace: Grace, nowMs: number): void {
     const current = this.#current(nowMs);
     const sinceMs = current.find((one) => one.grace === grace)?.sinceMs ?? nowMs;
@@ -41,7 +38,7 @@ export class Cover {
     ];
   }
 
-  /** The witness at `address` can no longer report anything. */
+  /** Drops the exposures to the witness at `address`, which can no longer report anything. */
   withdraw(address: string): void {
     this.#exposures = this.#exposures.filter((one) => one.address !== address);
   }
@@ -50,7 +47,7 @@ export class Cover {
     return this.#current(nowMs).length > 0;
   }
 
-  /** The worker has lost its cover, and can still save its tasks by reconnecting. */
+  /** Whether the worker has lost its cover, but can still keep its tasks by reconnecting. */
   isReconnecting(nowMs: number): boolean {
     return this.isExposed(nowMs) && nowMs >= this.#coveredUntilMs && !this.mustAbort(nowMs);
   }

@@ -21,7 +21,10 @@ const MAX_RETRY_MS = 1_000;
 /** A longer backoff would sleep through the time that the worker has to reconnect. */
 const MAX_URGENT_RETRY_MS = 50;
 const CHECK_COVER_MS = 50;
-/** A balancer may have picked a backend that is gone. It doubles with each timeout, for slow links. */
+/**
+ * A load balancer may have picked a dead backend. The timeout doubles each time it expires, to allow for slow
+ * links.
+ */
 const FIRST_RESPONSE_MS = 1_000;
 
 /** "refused": the machine rejected the connection. */
@@ -46,7 +49,7 @@ export interface PresenceStreamsOptions {
   readonly addresses: () => readonly string[];
   readonly dial: DialWitness;
   readonly monotonicMs: () => number;
-  /** A stream is established: from now on a crash is noticed. */
+  /** Called when a stream is established. From then on, a crash is detected. */
   readonly onEstablished?: () => void;
   /** Called repeatedly while the leader may declare the worker dead. */
   readonly onUncovered: () => void;
@@ -114,7 +117,7 @@ export class PresenceStreams {
     const ping = (): void => {
       sentAtMs = monotonicMs();
       connection.ping({ workerId, slot: slot.number, address });
-      // A close is no evidence before the second ping, nor after a silence as long as VOUCH_MS.
+      // A close is not evidence of a crash before the second ping, or after a silence as long as `VOUCH_MS`.
       const timeoutMs = isEstablished ? VOUCH_MS : FIRST_RESPONSE_MS * 2 ** slot.timeouts;
       schedule(slot, Math.min(VOUCH_MS, timeoutMs), () => {
         if (!isEstablished) slot.timeouts += 1;
@@ -159,8 +162,8 @@ export class PresenceStreams {
   }
 
   /**
-   * The same address after a stream that worked, otherwise the first untried one that no other slot uses.
-   * One slot always stays with the addresses that have worked: the others may be firewalled.
+   * Returns the same address after a stream that worked, and otherwise the first untried one that no other slot
+   * uses. One slot always uses an address that has worked, because the others may be firewalled.
    */
   #nextAddress(slot: Slot): string | undefined {
     const all = this.#options.addresses();
@@ -218,7 +221,7 @@ export function grpcDialer(
       // gRPC keeps only the text of the system error.
       else listener.ended(details.includes("ECONNREFUSED") ? "refused" : "broken");
     });
-    // The status follows.
+    // The status event that follows reports the error.
     stream.on("error", () => undefined);
     return {
       ping: (request) => void stream.write(request),

@@ -11,20 +11,20 @@ export const PING_EVERY_MS = 1_000;
  */
 export const HEALTHY_MS = 3_000;
 
-/** A worker relies on an open stream for this long after it sent a ping that the witness vouched for. */
+/** A worker relies on an open stream for this long after it sent a ping that the witness attested. */
 export const COVER_MS = 8_000;
-/** The witness reports the worker as present for longer. */
+/** The witness reports the worker as present for this long, which exceeds `COVER_MS`. */
 export const VOUCH_MS = 10_000;
 
 /** How the worker and the leader act on a closed stream. */
 export interface Grace {
   /** A witness reports the close for at most this long, and never beyond the worker's exposure. */
   readonly testimonyMs: number;
-  /** The worker expects that report for longer. */
+  /** The worker expects that report for this long, which exceeds `testimonyMs`. */
   readonly exposureMs: number;
   /** An exposed worker that has had no cover for this long aborts its tasks. */
   readonly reconnectMs: number;
-  /** The leader waits for longer before it releases them. */
+  /** The leader waits this long before it releases the tasks, which exceeds `reconnectMs`. */
   readonly releaseMs: number;
 }
 
@@ -36,8 +36,8 @@ export const SHORT_GRACE: Grace = {
   releaseMs: 900,
 };
 /**
- * For a stream through a proxy, which may be restarting, and for a node's stream. `releaseMs` must not
- * exceed `SHORT_GRACE.testimonyMs`: after that, older witnesses forget the cover that they gave.
+ * For a stream through a proxy, which may be restarting, and for a node's stream. `releaseMs` must not exceed
+ * the `testimonyMs` of `SHORT_GRACE`: after that, older witnesses forget the cover that they gave.
  */
 export const LONG_GRACE: Grace = {
   testimonyMs: 9_000,
@@ -48,7 +48,7 @@ export const LONG_GRACE: Grace = {
 /** A node's port must reject connections for this long, which outlasts an error cached by gRPC. */
 export const NODE_GRACE_MS = 300;
 
-/** A node vouches for workers for this long after it last renewed its own lease. */
+/** A node attests to workers' presence for this long after it last renewed its own lease. */
 export const WITNESS_CONTACT_MS = 15_000;
-/** The leader stops asking a silent node once all the cover that it gave has expired. */
+/** The leader stops querying a silent node once all the cover that it gave has expired. */
 export const IGNORE_WITNESS_MS = 30_000;

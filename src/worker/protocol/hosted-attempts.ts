@@ -1,4 +1,4 @@
-// The supervising end of the host protocol. Tracks the attempts that one host was given and has not reported.
+// The supervising side of the host protocol. Tracks the attempts that one host was given and has not reported.
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { AttemptHost, AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
@@ -114,8 +114,8 @@ export class HostedAttempts implements AttemptHost {
   }
 
   /**
-   * The host has exited: settles its open attempts, and replays its recently suspended runs.
-   * @param culpritId the task that caused the exit. Its replay would cause the next one, without limit.
+   * Called when the host has exited. Settles its open attempts, and replays its recently suspended runs.
+   * @param culpritId the task that caused the exit. It is not replayed, because that would cause a crash loop.
    */
   hostExited(
     resultOf: (number: AttemptNumber) => AttemptResult | undefined,

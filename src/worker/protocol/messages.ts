@@ -43,7 +43,10 @@ export type AttemptCommand =
   | Assign
   | { readonly kind: "cancel"; readonly number: AttemptNumber; readonly reason: AbortReason }
   | { readonly kind: "answer"; readonly question: QuestionNumber; readonly answer: MeshAnswer }
-  /** On the machine's monotonic clock. Before the first one, there is no limit. */
+  /**
+   * The time until which attempts may start, on the machine's monotonic clock. Before the first permit, there
+   * is no limit.
+   */
   | { readonly kind: "permit"; readonly untilMs: number }
   | { readonly kind: "recall"; readonly number: AttemptNumber }
   | { readonly kind: "drain" };
@@ -127,7 +130,7 @@ export type FromHost =
       /** The cause as a verb phrase, such as "called process.exit(1)". */
       readonly how: string;
       readonly error: TaskError | undefined;
-      /** From a pool thread, which reports only code that a finished attempt left behind. */
+      /** Set by a pool thread, which sends this message only for code that a finished attempt left running. */
       readonly taskId?: string;
     };
 

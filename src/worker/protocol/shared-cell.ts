@@ -41,7 +41,7 @@ export class SharedCell {
     add(this.#recallsSent, 0, 1);
   }
 
-  /** No later attempt has started. */
+  /** No attempt with a higher number has started. */
   get startedThrough(): AttemptNumber {
     return Number(load(this.#decided, 0));
   }

@@ -1,5 +1,5 @@
-// Detects, from another thread, that the handlers' event loop is blocked, and returns the attempts that
-// have not started there.
+// Detects, from another thread, that the handlers' event loop is blocked, and hands back the attempts that have
+// not started there.
 import type { TaskAssignment } from "../attempts/attempt.js";
 import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
 import { type AttemptResult, givenBack } from "../attempts/outcome.js";
@@ -46,7 +46,7 @@ export class WatchedAttempts extends HostedAttempts {
     this.#onStuckChange = onStuckChange;
   }
 
-  /** Why the host starts nothing. Undefined while its event loop is responsive. */
+  /** The reason why the host cannot start attempts. Undefined while its event loop is responsive. */
   get stuck(): string | undefined {
     return this.#cause;
   }
@@ -66,7 +66,7 @@ export class WatchedAttempts extends HostedAttempts {
     }
   }
 
-  /** Returns every prefetched attempt that has not started. */
+  /** Hands back every prefetched attempt that has not started. */
   returnPrefetched(): void {
     if (this.#cell === undefined) return;
     const keptThrough = this.#cell.recallPrefetched(this.lastNumber);

@@ -67,7 +67,7 @@ export function processCarrier(
     },
   );
   child.on("error", (error) => end({ kind: "failed", error }));
-  // Unlike "exit", this follows its last message.
+  // Unlike "exit", "close" fires after the child's last message.
   child.on("close", (code, signal) => end(garbled ?? endOf(code, signal)));
   return {
     send,
@@ -105,7 +105,7 @@ export function openThread(
   setting: object,
   listener: CarrierListener,
 ): HostCarrier {
-  // Not the thread's own port, which any code in it can use.
+  // Use a private channel, because any code in the thread can use the thread's own port.
   const { port1: port, port2 } = new MessageChannel();
   const thread = new Worker(file, {
     workerData: { ...setting, port: port2 },

@@ -19,7 +19,7 @@ import {
   verdictOf,
 } from "./host-verdict.js";
 
-/** The host enforces LOAD_MS itself, but cannot report a timeout if the module blocks its event loop. */
+/** The host enforces `LOAD_MS` itself, but cannot report a timeout if the module blocks its event loop. */
 const START_MS = LOAD_MS + 2_000;
 /** The host gets no more attempts after this many missed heartbeats. */
 const SILENT_BEATS = 2;
@@ -40,11 +40,11 @@ export interface HostLifeOptions {
 
 export interface HostLifeListener {
   readonly events: PlaceEvents;
-  /** Its event loop has become stuck, or has recovered. */
+  /** Called when the host's event loop has become stuck, or has recovered. */
   readonly stuckChanged: () => void;
   readonly blocked: (by: Author, forMs: number) => void;
   readonly printed: (assignment: TaskAssignment | undefined, stream: string, text: string) => void;
-  /** Called once; its attempts have been settled. */
+  /** Called once, after the host's attempts have been settled. */
   readonly ended: (verdict: HostVerdict) => void;
 }
 
@@ -242,8 +242,8 @@ export class HostLife {
   }
 
   /**
-   * No later attempt has started. The host acknowledges a heartbeat before it starts attempts that were sent
-   * after it.
+   * No attempt with a higher number has started. The host acknowledges a heartbeat before it starts attempts
+   * that were sent after it.
    */
   get #startedThrough(): AttemptNumber {
     if (this.#cell !== undefined) return this.#cell.startedThrough;

@@ -1,5 +1,5 @@
 // Decides which attempt caused a host's exit, and the results of the interrupted attempts. The culprit fails
-// with an error that suggests a fix. The others run again without being charged. If the culprit is unknown,
+// with an error that suggests a fix. The others run again without using an attempt. If the culprit is unknown,
 // every started attempt is a suspect.
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
@@ -37,7 +37,7 @@ export interface HostEvidence {
   readonly attempts: ReadonlyMap<AttemptNumber, TaskAssignment>;
   /** Recently finished attempts, whose callbacks may still be running. */
   readonly before: Pick<EndedAttempts, "get">;
-  /** No later attempt had started. */
+  /** No attempt with a higher number had started. */
   readonly startedThrough: AttemptNumber;
 }
 

@@ -47,7 +47,7 @@ export class PoolThread {
   /** Set if code that another attempt left behind is terminating the thread. */
   #fallen: Extract<FromHost, { kind: "fallen" }> | undefined;
 
-  /** @param onRetired the thread takes no more attempts. May be called more than once. */
+  /** @param onRetired called when the thread stops accepting attempts, possibly more than once */
   constructor(options: PoolThreadOptions, onRetired: () => void) {
     const { userModule, tracing, heapMb, abortGraceMs } = options;
     const cell = new SharedCell();

@@ -20,7 +20,7 @@ interface Code {
   readonly traced: HandlerSpans | undefined;
 }
 
-// Before the user's module is loaded.
+// This must run before the user's module is loaded.
 raiseNiceness(NICENESS);
 keepBuiltins();
 interceptOwnSignals((pid) => {
@@ -31,7 +31,7 @@ interceptOwnSignals((pid) => {
 
 const { channel, setting } = takeThreadChannel();
 const { userModule, tracing, cell } = setting as TypeThreadSetting;
-/** Not batched: a handler here may never yield. */
+/** Messages are not batched, because a handler here may never yield. */
 const send = (message: FromHost): void => channel.send([message]);
 const runner = new AttemptRunner({
   outbox: { add: send, flush: () => undefined },
@@ -64,7 +64,7 @@ channel.onBatch((batch) => {
     runner.take(command);
     if (command.kind === "assign") void prepare(command);
   }
-  // This may be a read by a running handler, but then no attempt is waiting.
+  // A running handler may have triggered this read, but in that case no attempt is waiting.
   startIfPermitted();
 });
 
