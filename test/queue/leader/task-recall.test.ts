@@ -70,7 +70,7 @@ test("a pause outlasts the long permit of a silent worker, which has a maximum",
   expect(state.isComplete).toBe(true);
 });
 
-test("a pause does not wait for a worker that asks for no permit", async () => {
+test("a pause does not wait for a worker that requests no permit", async () => {
   await submit("a");
   mesh.leader.recall.grant("n1", undefined);
 
@@ -98,7 +98,7 @@ describe.each(["cancel", "deadline"])("after a %s, an ordered key", (cause) => {
     await mesh.quiesce();
   }
 
-  test("opens when the worker reports that the handler has returned", async () => {
+  test("is released when the worker reports that the handler has returned", async () => {
     const [first, next] = await endFirst();
     const { holds, recall } = mesh.leader;
 
@@ -113,7 +113,7 @@ describe.each(["cancel", "deadline"])("after a %s, an ordered key", (cause) => {
     expect(isRunning(next)).toBe(true);
   });
 
-  test("opens at the limit if the handler never returns", async () => {
+  test("is released at the time limit if the handler never returns", async () => {
     const [, next] = await endFirst();
 
     await pass(KEY_HOLD_MS - 1_500);

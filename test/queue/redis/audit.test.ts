@@ -148,12 +148,12 @@ describe("the audit", () => {
       "p is pending in the lane 5:default, which is not listed",
     ],
     [
-      "a task in two places",
+      "a task that is listed under two statuses",
       (r) => r.zadd(keys.completed, 1, "r"),
       "r is running, and listed in completed",
     ],
     [
-      "a scheduled task that is never due",
+      "a scheduled task that is missing from the due set",
       (r) => r.zrem(keys.due, "s"),
       "s is missing in the set due",
     ],
@@ -163,16 +163,16 @@ describe("the audit", () => {
       `s stands at 5 in the set due, not at ${AT_MS + 1_000}`,
     ],
     [
-      "a task that is no more",
+      "a listed task that does not exist",
       (r) => r.del(keys.task("x")),
       "x is listed in cancelled, and is no task",
     ],
     [
-      "a dead task that would be kept for ever",
+      "a dead task that retention would never remove",
       (r) => r.zrem(keys.endedDead, "d"),
       "d is missing in the set ended:dead",
     ],
-    ["a result that is gone", (r) => r.del(keys.result("c")), "c has lost its result"],
+    ["a missing result", (r) => r.del(keys.result("c")), "c has lost its result"],
     [
       "a count that is too high",
       (r) => r.zincrby(keys.counts("default"), 2, "4"),
@@ -184,7 +184,7 @@ describe("the audit", () => {
       " 0 dead tasks are counted in the queue default, which has 1",
     ],
     [
-      "a count that stands at another queue",
+      "a count that is recorded for the wrong queue",
       (r) => r.multi().zadd(keys.queues, 0, "mail").zadd(keys.counts("mail"), 1, "1").exec(),
       " 1 scheduled tasks are counted in the queue mail, which has 0",
     ],
@@ -194,7 +194,7 @@ describe("the audit", () => {
       "p is of the queue default, which is not listed",
     ],
     [
-      "a state that is newer than what is applied",
+      "a task state that is newer than the applied index",
       (r) => r.set(keys.applied, "0 1 0"),
       "p was changed by entry 1, past the last one applied",
     ],

@@ -53,7 +53,7 @@ describe("a dump", () => {
           await other.log.applier.apply(log.slice(0, index));
 
           const dump = await RedisDump.begin({ ...one, keys: one.log.keys, maxItemsPerPiece });
-          if (dump === undefined) throw new Error("no dump was begun");
+          if (dump === undefined) throw new Error("the dump did not begin");
           let next = index;
           let turn = 0;
           const found = await read(dump, async () => {
@@ -91,7 +91,7 @@ describe("a dump", () => {
         for (const id of ids) await one.log.append(submit(id));
         const expected = await stateOf(one);
         const dump = await RedisDump.begin({ ...one, keys: one.log.keys, maxItemsPerPiece });
-        if (dump === undefined) throw new Error("no dump was begun");
+        if (dump === undefined) throw new Error("the dump did not begin");
 
         const found = await read(dump, async () => {
           const started = order.splice(0, maxItemsPerPiece);
@@ -188,7 +188,7 @@ describe("a dump", () => {
       const { redis, log } = await fresh(0);
       await log.append(submit("a", "b", "c"));
       const dump = await RedisDump.begin({ redis, keys: log.keys, maxItemsPerPiece: 1 });
-      if (dump === undefined) throw new Error("no dump was begun");
+      if (dump === undefined) throw new Error("the dump did not begin");
       await log.append(assign(["c"]));
 
       const reading = read(dump, async () => {

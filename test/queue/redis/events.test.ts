@@ -162,7 +162,7 @@ describe("the event stream", () => {
 
     expect(await redis.xlen(log.keys.events)).toBeLessThanOrEqual(200);
     const refused = await reader.read(START).catch((error: unknown) => error);
-    if (!(refused instanceof EventsGone)) throw new Error("the oldest should be gone");
+    if (!(refused instanceof EventsGone)) throw new Error("the oldest events were not trimmed");
     const oldest = await reader.oldestIndex();
     expect(refused.oldestIndex).toBe(oldest);
     const [first] = await changesFrom({ index: oldest, position: 0 });

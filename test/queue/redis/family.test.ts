@@ -494,7 +494,7 @@ const childrenOf = (log: AppliedLog, id: string): Promise<unknown> =>
   log.reader.family.results({ id, relation: TaskRelation.CHILDREN, cursor: "", limit: 10 });
 const submitted = (...tasks: TaskDefinition[]): Kind => ({ $case: "submit", value: { tasks } });
 
-it("a second parent adopts the holder of a unique key, and keeps it until it completes", async () => {
+it("a second parent adopts the task that owns a unique key, and keeps it until that parent completes", async () => {
   const first = await fresh(0);
   await first.log.append([submit("p", "q"), assign(["p", "q"])]);
   await first.log.append(

@@ -21,7 +21,7 @@ async function keep(...all: readonly (readonly [string, number, number])[]): Pro
   for (const [taskId, taskFence, percent] of [...all, ["mark", fence, mark] as const]) {
     writer.keep([{ taskId, fence: taskFence, percent }]);
   }
-  await waitFor("it is written", async () => (await taskOf(log, "mark")).progress === mark);
+  await waitFor("the marker is stored", async () => (await taskOf(log, "mark")).progress === mark);
 }
 
 describe("progress", () => {

@@ -37,7 +37,7 @@ async function write(taskId: string, lines: readonly TaskLogLine[], fence = 0): 
     { taskId, fence, lines },
     { taskId: "mark", fence, lines: [line("mark")] },
   ]);
-  await waitFor("it is written", async () => (await redis.xlen(log.keys.log("mark"))) > before);
+  await waitFor("the marker is stored", async () => (await redis.xlen(log.keys.log("mark"))) > before);
 }
 
 describe("a task's log", () => {
