@@ -68,7 +68,7 @@ export interface RpcRow extends OperationRow {
   readonly idempotentWrite?: true;
   /** An empty `id` is rejected as missing instead of reported as not found. */
   readonly requiresId?: true;
-  /** The deadline of a client's first try, if the default is too short. */
+  /** The timeout of a client's first attempt, if the default is too short. */
   readonly tryMs?: number;
   /** A call can read many records, so a node runs only a few at a time. */
   readonly scans?: true;

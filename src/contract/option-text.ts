@@ -22,7 +22,7 @@ export function durationText(ms: number): string {
   return text || "0s";
 }
 
-/** "2s after the latest submission, at most 30s after the first" */
+/** Describes a debounce rule, such as "2s after the latest submission, at most 30s after the first". */
 export function debounceText(debounce: { delayMs: number } & Limits<"maxDelayMs">): string {
   const { delayMs, maxDelayMs } = debounce;
   const limit =
@@ -30,7 +30,10 @@ export function debounceText(debounce: { delayMs: number } & Limits<"maxDelayMs"
   return `${durationText(delayMs)} after the latest submission${limit}`;
 }
 
-/** "completed: 1h, at most 500; dead or cancelled: 7d". Empty if nothing is set. */
+/**
+ * Describes a retention rule, such as "completed: 1h, at most 500; dead or cancelled: 7d". Empty if nothing is
+ * set.
+ */
 export function retentionText(
   retention: Limits<"completedMs" | "deadMs" | "completedCount" | "deadCount"> = {},
 ): string {

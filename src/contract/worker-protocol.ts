@@ -26,7 +26,10 @@ export interface RunningTask {
   readonly fence: number;
   readonly assignedAtMs: number;
   readonly assignment: Assignment;
-  /** No leader grants its owner a longer lease. Undefined if assigned before the mesh recorded it. */
+  /**
+   * No leader grants the task's worker a longer lease. Undefined if the task was assigned before the mesh
+   * recorded leases.
+   */
   readonly leaseMs?: number | undefined;
 }
 
@@ -94,7 +97,7 @@ export const MAX_PREFETCH = 1_000;
 export const PREFETCH_WAIT_MS = 100;
 /** Tasks may start for this long after the worker sent a keepalive that was granted. */
 export const PERMIT_MS = 800;
-/** The longest permit that a worker with slow round trips can ask for. */
+/** The longest permit that a worker with slow round trips can request. */
 export const MAX_PERMIT_MS = 8_000;
 /** An ordered key waits this long at most for a handler that was aborted and has not returned. */
 export const KEY_HOLD_MS = 30_000;

@@ -11,7 +11,7 @@ import "./styles/parts.css";
 import "./styles/timeline.css";
 
 const page = document.getElementById("page");
-if (page === null) throw new Error("index.html has no place for the page");
+if (page === null) throw new Error("index.html has no element with the ID \"page\"");
 await lookWhoIsThere();
 if (isLoginNeeded()) {
   render(<Login />, page);

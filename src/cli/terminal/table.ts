@@ -100,7 +100,7 @@ function cutTo(strip: Strip, room: number): Strip {
   };
 }
 
-/** How many columns can be cut from the strip. */
+/** How many characters can be cut from the column's width. */
 function spareOf(strip: Strip): number {
   const { min } = strip.column;
   return min === undefined ? 0 : Math.max(0, widthOf(strip) - min);

@@ -84,12 +84,12 @@ export function parseOverview(told: unknown): Readonly<z.infer<typeof overview>>
   return parsed(overview, told);
 }
 
-/** @throws ExitError as `parseOverview` */
+/** @throws ExitError if the gateway's version uses an incompatible format */
 export function parseFrame(text: string): MeshFrame {
   return parsed(frame, JSON.parse(text));
 }
 
-/** @throws ExitError as `parseOverview` */
+/** @throws ExitError if the gateway's version uses an incompatible format */
 export function parseHappening(text: string): MeshHappening {
   return parsed(happening, JSON.parse(text));
 }

@@ -13,7 +13,7 @@ import {
 const RETRY_MS = 1_000;
 /** A frame arrives at least every 5 s. */
 const SILENCE_MS = 8_000;
-/** No view shows more. */
+/** No view shows more events than this. */
 const MAX_NODE_EVENTS = 200;
 
 /** Describes why and since when the data is stale. */

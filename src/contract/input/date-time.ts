@@ -77,7 +77,8 @@ export function parseInstant(value: string | number): ParsedDateTime {
   // Other digit strings, such as 20300131, are more likely dates than timestamps.
   if (typeof value === "string" && !/^(\d{10}(\.\d+)?|\d{13})$/.test(value)) {
     const parsed = parseDateTime(value);
-    // The node would take a date in early 1970 for seconds. Any earlier time has the same effect.
+    // The node would read a date in early 1970 as a timestamp in seconds. Send an earlier time, which has the
+    // same effect.
     return parsed.kind === "time" && isUnixSeconds(parsed.atMs)
       ? { kind: "time", atMs: 1 }
       : parsed;

@@ -135,7 +135,10 @@ export function defineTask(
   } satisfies Complete<TaskDefinition>;
 }
 
-/** The values of an edit, checked like those of a submission. @throws QueueError "invalid_field" */
+/**
+ * Validates the values of an edit like those of a submission.
+ * @throws QueueError "invalid_field"
+ */
 export function defineEdit(
   request: EditTaskRequest,
   nowMs: number,

@@ -39,8 +39,8 @@ export function isUlid(text: string): boolean {
   return ULID.test(text);
 }
 
-// The syntax of external worker IDs. Each worker process has its own ID, so the length limit bounds what the
-// mesh stores for them, including in the log's tables.
+// The syntax of external worker IDs. Each worker process has its own ID, so the length limit caps what the mesh
+// stores for them, including in the log's tables.
 
 /** Never occurs in a node ID. */
 const SEPARATOR = "~";

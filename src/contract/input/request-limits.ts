@@ -88,7 +88,7 @@ export const QUEUE_LIMITS = {
   retainedTasks: 100_000_000,
 } as const;
 
-/** Range of the lease that a worker can ask for. */
+/** The range of lease durations that a worker can request. */
 export const LEASE_LIMITS = { minMs: 100, maxMs: 3_600_000 } as const;
 
 const ENCODED_ID_BYTES = 29;

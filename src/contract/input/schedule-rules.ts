@@ -1,7 +1,10 @@
 // The rules for schedules that nodes and their callers both check.
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
 
-/** From this mesh version on, schedules can have an interval, bounds, an owner and ":" in their names. */
+/**
+ * From this mesh version on, schedules can have an interval, a start, an end, a run limit, an owner and ":" in
+ * their names.
+ */
 export const INTERVALS_SINCE = 4;
 
 /** Also the syntax of an owner. */

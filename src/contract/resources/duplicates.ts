@@ -7,7 +7,10 @@ import { DEFAULT_QUEUE } from "../input/identifiers.js";
 
 export type Difference = "type" | "queue" | "data";
 
-/** A debounced submission has replaced the data, so it does not differ. */
+/**
+ * Returns the fields that differ. A debounced submission has replaced the task's data, so its data is not
+ * compared.
+ */
 export function differences(task: Task, submitted: SubmitTaskRequest): Difference[] {
   const differs: Difference[] = [];
   if (task.type !== submitted.type) differs.push("type");

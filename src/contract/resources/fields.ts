@@ -163,7 +163,7 @@ function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
     for (const { name, read, codec, key, last } of fields) {
       const given = read ? read(message) : message[name as keyof Message];
       const wire = Array.isArray(given) && given.length === 0 ? NO_ITEMS : given;
-      // Consecutive messages share most values, so each row remembers its last short, immutable one.
+      // Consecutive messages share most values, so each row caches the JSON of its last short, immutable value.
       if (wire === last.wire) {
         result += last.member;
         continue;
@@ -217,7 +217,7 @@ export function literal<const Value extends string | boolean>(
   return new Codec<Value, Value>({ kind: "literal", values }, values[0], same);
 }
 
-/** A part of a response that every node fills in. */
+/** Returns a part of a response that every node fills in. Throws if it is missing. */
 export function present<T>(value: T | undefined): T {
   if (value === undefined) throw new Error("the node returned an empty response");
   return value;

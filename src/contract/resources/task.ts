@@ -380,7 +380,10 @@ export function pageEnd({ nextCursor, searched }: ListTasksResponse): string {
   return `"nextCursor":${cursor.json(nextCursor)},"searched":${searched}`;
 }
 
-/** The tasks of a batch usually differ only in id, type, data and key, so the rest is written once. */
+/**
+ * The tasks of a batch usually differ only in id, type, data and key, so the JSON of the other fields is
+ * cached.
+ */
 let lastNew: { readonly task: Task; readonly tail: string } | undefined;
 
 /** A task as JSON text without the closing brace, so that the caller can append members. */
@@ -398,7 +401,10 @@ function headJson({ id, type, data, concurrencyKey }: Task): string {
   return `{"id":${text.json(id)},"type":${text.json(type)},"data":${payload.json(data)},"concurrencyKey":${textOrNull.json(concurrencyKey)}`;
 }
 
-/** Together with `isAlike`, this must cover every field; test/gateway/task-json.test.ts checks it. */
+/**
+ * Whether the task has none of the optional fields that rule out the cached JSON. Together with `isAlike`, this
+ * must cover every field; test/gateway/task-json.test.ts checks it.
+ */
 function isNew(task: Task): boolean {
   return (
     task.finishedAtMs === undefined &&

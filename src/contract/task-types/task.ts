@@ -33,7 +33,7 @@ export interface Task<Data = unknown, Result = unknown> extends ValueOf<typeof T
   readonly payloadHidden?: true;
 }
 
-/** The types of `data` and `result` are the caller's claim. */
+/** Converts a protobuf task to its SDK form. The types of `data` and `result` are not checked. */
 export function taskFrom<Data = unknown, Result = unknown>(
   wire: WireTask | undefined,
 ): Task<Data, Result> {

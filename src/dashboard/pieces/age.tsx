@@ -18,7 +18,7 @@ export function formatSpan(ms: number): string {
   return ms < 60_000 ? `${(ms / 1_000).toFixed(1)} s` : formatDuration(ms);
 }
 
-/** "03:12:08.412", in the browser's time zone. */
+/** Formats a time as "03:12:08.412", in the browser's time zone. */
 export function formatClock(atMs: number): string {
   const at = new Date(atMs);
   const two = (value: number): string => String(value).padStart(2, "0");
@@ -28,7 +28,7 @@ export function formatClock(atMs: number): string {
 
 export interface AgeProps {
   readonly atMs: number;
-  /** `nowMs` of the displayed moment. */
+  /** `nowMs` of the displayed snapshot. */
   readonly nowMs: number;
   /** Appends "ago". */
   readonly ago?: true;

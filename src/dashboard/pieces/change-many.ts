@@ -15,10 +15,10 @@ export type Meant =
   | { readonly filter: TaskFilter; readonly ids?: undefined };
 
 interface Words {
-  /** "Retry 12 tasks?" */
+  /** The verb of the confirmation title, as in "Retry 12 tasks?". */
   readonly verb: string;
   readonly doing: string;
-  /** "12 tasks retried." */
+  /** The participle of the result notice, as in "12 tasks retried.". */
   readonly done: string;
   readonly consequence: string;
   /** Shown if the action applies to none of the tasks. */
@@ -62,7 +62,7 @@ const WORDS: Readonly<Record<ManyAction, Words>> = {
 const IDS_PER_CALL = 1_000;
 
 export interface Progress {
-  /** "Counting", "Retrying". */
+  /** The current phase, such as "Counting" or "Retrying". */
   readonly doing: string;
   readonly count: number;
   readonly stop: () => void;

@@ -5,7 +5,7 @@ import { askAgain } from "../state/responses.js";
 import { reasonOf } from "../state/calls.js";
 
 export interface Question {
-  /** "Drop 12 dead letters?" */
+  /** The dialog's title, such as "Drop 12 dead letters?". */
   readonly title: string;
   /** What will happen, and whether it can be undone. */
   readonly consequence: string;

@@ -3,7 +3,7 @@ import type { ComponentChildren } from "preact";
 import { Copyable } from "./copyable.js";
 
 export interface EmptyProps {
-  /** "No dead letters. A task lands here when its attempts are used up." */
+  /** The explanation, such as "No dead letters. A task lands here when its attempts are used up." */
   readonly children: ComponentChildren;
   /** A shell command. */
   readonly command?: string;
