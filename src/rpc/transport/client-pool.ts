@@ -28,7 +28,7 @@ import { CallStream } from "./call-stream.js";
 import { callingFor, type Caller, introducing } from "./caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "./channel-options.js";
 
-/** Only leaders are called, so all entries but one are former leaders. */
+/** Only leaders are called, so all pooled peers but one are former leaders. */
 export const MAX_POOLED_PEERS = 8;
 
 /** The services of one other node. */

@@ -32,7 +32,8 @@ export const MAX_LEADER_CALLS = 10_000;
 /** How long a call waits for a leader, capped at its share of the caller's timeout. */
 export const DEFAULT_LEADER_WAIT_MS = 2_000;
 /**
- * The remaining time is for the "no leader" response. Without it, the caller cannot know that nothing was done.
+ * The share of the caller's timeout that a call may wait for a leader. The rest is left for the "no leader"
+ * response, without which the caller cannot know that nothing was done.
  */
 export const LEADER_WAIT_SHARE = 0.75;
 /** Deadline of a forwarded call whose caller set none. */

@@ -9,7 +9,7 @@ import { FLOW_WINDOW_BYTES, SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
 const SILENCE_MS = 2_000;
 /** A server that is receiving a request sends something this often. */
 const RECEIPT_MS = 500;
-/** For grpc-js, which closes a connection after this time whatever arrives. */
+/** The ping timeout for grpc-js, which closes the connection after this time even if other data arrives. */
 export const PING_TIMEOUT_MS = 120_000;
 
 type PingCallback = (error: Error | null, durationMs: number, payload: Buffer) => void;
@@ -19,8 +19,8 @@ type CreateSession = (
 ) => Promise<{ readonly session: Http2Session }>;
 
 /**
- * The client's half. grpc-js does not expose its sessions, so this wraps a private method. The library
- * is pinned and bundled, and a test checks the effect.
+ * The client side of the keepalive. grpc-js does not expose its sessions, so this wraps a private method. The
+ * library is pinned and bundled, and a test checks the effect.
  */
 export function watchClientSessions(): void {
   const connector = Http2SubchannelConnector.prototype as unknown as {
@@ -59,8 +59,8 @@ function closeIfSilent(session: Http2Session, socket: Socket): void {
 }
 
 /**
- * The server's half: during a slow upload it would otherwise be silent. It widens the window by one
- * byte, because a WINDOW_UPDATE needs no acknowledgement and every peer accepts it.
+ * The server side of the keepalive. A server would otherwise be silent during a slow upload. It widens the flow
+ * control window by one byte, because a WINDOW_UPDATE needs no acknowledgement and every peer accepts it.
  */
 export function acknowledgeUploads(session: Http2Session, windowBytes: number): void {
   let last = { bytesRead: 0, bytesWritten: 0, windowBytes };

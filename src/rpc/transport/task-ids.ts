@@ -9,7 +9,7 @@ const PAIRS = Array.from(
 );
 /** Number of values of the last six characters, which act as a counter. */
 const TAILS = 2 ** 30;
-/** Number of values of five characters. */
+/** Number of values of five characters, which is half of the random part that precedes the counter. */
 const HALF_HEAD = 2 ** 25;
 
 /** Returns a generator of strictly increasing ULIDs. */

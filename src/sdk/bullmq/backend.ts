@@ -46,7 +46,7 @@ import { addFlows, addJobs, type NewJob } from "./producer.js";
 import * as schedulers from "./schedulers.js";
 import { type FailureFields, Transitions } from "./transitions.js";
 
-/** A sibling serves one queue of a flow, and shares its owner's use of the connection. */
+/** A "sibling" backend serves one queue of a flow. It shares the connection of the backend that created it. */
 export type Role = "queue" | "worker" | "events" | "sibling";
 
 type Result<Name extends keyof IQueueBackend> = IQueueBackend[Name] extends (
@@ -101,7 +101,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return this.close();
   }
 
-  /** `QueueEvents` calls it when it starts to run, which is where its events begin. */
+  /** `QueueEvents` calls this when it starts to run, so its events start at this point. */
   setName(name: string): Promise<void> {
     if (this.#role !== "events" || this.closing !== undefined) return Promise.resolve();
     this.#listener.name = name;
@@ -267,7 +267,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
       : Promise.resolve([]);
   }
 
-  /** The mesh's lease renews itself. The lock only tells whether the application still wants the job. */
+  /**
+   * The mesh's lease is renewed automatically. The lock only shows whether the application still wants the job.
+   */
   extendLock(jobId: string, token: string, duration: number): Promise<number> {
     const held = this.#queue.held.get(jobId);
     const isOwn = held?.token === token && held.isHeld();
@@ -628,7 +630,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   // Events
 
-  /** The mesh assigns the ID when it commits the event, and BullMQ does not use the one that this returns. */
+  /**
+   * Returns an empty ID. The mesh assigns the real one when it commits the event, and BullMQ does not use the
+   * return value.
+   */
   async publishEvent(fields: Record<string, string | number>): Promise<string> {
     await this.#run(({ variables }) => variables.publish(fields));
     return "";
@@ -694,7 +699,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return { finishedOn, result: await this.#nextAfter(attempt, token, fetchNext) };
   }
 
-  /** BullMQ's own loop fetches the next job by itself if it gets none here. */
+  /**
+   * Fetches the next job if the caller requested one. Skipped for BullMQ's worker loop, which makes its own
+   * fetch if this returns nothing.
+   */
   async #nextAfter(
     attempt: Transitions,
     token: string,
@@ -708,7 +716,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   async #close(): Promise<void> {
     this.#events?.close();
     this.#queue.listeners.delete(this.#listener);
-    // First, because a call may be retrying for as long as its job is held.
+    // Close the consumer first, because a call may keep retrying for as long as its job is held.
     await this.#consumer?.close();
     await Promise.allSettled(this.#calls);
     await this.#release?.();

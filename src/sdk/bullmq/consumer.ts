@@ -1,4 +1,4 @@
-// The side of a BullMQ worker that fetches jobs and keeps their locks.
+// Fetches jobs for a BullMQ worker and maintains their locks.
 import type { JobJson, WorkerOptions } from "bullmq";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
@@ -22,10 +22,15 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { MetricsRecorder } from "./metrics.js";
 import { readableName } from "./names.js";
 
-/** BullMQ's own loop uses such tokens. It pulls again as soon as a slot is free, so its slots can stay open. */
+/**
+ * Matches the tokens of BullMQ's worker loop. That loop fetches again as soon as a slot is free, so its slots
+ * can stay open.
+ */
 const AUTOMATIC_TOKEN = /^[\da-f-]{36}:\d+$/;
 const MIN_LEASE_MS = 5_000;
-/** How long a fetch waits for a task that the queue has, and how often it checks that there still is one. */
+/**
+ * How long a fetch waits for a pending task to arrive, and how often it checks that the queue still has one.
+ */
 const FETCH_MS = 2_000;
 const RECHECK_MS = 50;
 /** How long a fetch waits for a task that may have been assigned to this worker already. */
@@ -132,7 +137,7 @@ export class Consumer {
     const interruptions = this.#interruptions;
     this.#openSlots();
     await this.#intake.pulling(() => this.#intake.arrival(timeoutMs));
-    // BullMQ fetches after every wait, also if it has ended the wait in order to pause or close.
+    // BullMQ fetches after every wait, even if it interrupted the wait in order to pause or close.
     this.#skipsFetch = interruptions !== this.#interruptions;
     return this.#intake.hasTask;
   }
@@ -142,7 +147,7 @@ export class Consumer {
     this.#intake.pause();
   }
 
-  /** Ends the waits, and takes no jobs until the next fetch. */
+  /** Interrupts pending waits, and takes no jobs until the next fetch. */
   interrupt(): void {
     this.#interruptions += 1;
     this.#intake.pause();

@@ -1,5 +1,6 @@
-// BullMQ's deduplication. A variable names the job that holds each ID. A producer claims it, and then submits
-// the job. A claim whose task never appears is taken over, so a crash in between loses no later job.
+// Implements BullMQ's deduplication. A queue variable names the job that owns each deduplication ID. A producer
+// claims the ID and then submits the job. A claim whose task never appears is taken over, so a crash between
+// the two steps loses no later job.
 import { setTimeout as sleep } from "node:timers/promises";
 import { OnDependencyFailure, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
@@ -29,7 +30,10 @@ type Send = (draft: Draft) => Promise<Task | undefined>;
 
 const claimKey = (id: string): string => memberKey(DEDUPLICATION, keyOf(id));
 
-/** Returns the job that stands for the draft. Calls with one ID take turns. */
+/**
+ * Returns the new job, or the existing job that it duplicates. Calls with the same deduplication ID are
+ * serialized.
+ */
 export function addDeduplicated(queue: MeshQueue, draft: Draft, send: Send): Promise<Claim> {
   const key = claimKey(draft.envelope.opts.deduplication?.id ?? "");
   return queue.inTurn(key, () => new Addition(queue, draft, send, key).run());
@@ -61,7 +65,7 @@ class Addition {
     let stored: Stored<Claim> | undefined;
     let missing: { readonly taskId: string; readonly sinceMs: number } | undefined;
     for (;;) {
-      // A claim of its own is from a write that was sent twice.
+      // Finding this job's own claim means that the write was sent twice.
       const other = stored?.value.taskId === this.#own.taskId ? undefined : stored;
       const holder = other && (await queue.task(other.value.taskId));
       if (other !== undefined && holder === undefined && other.value.isSubmitted !== true) {

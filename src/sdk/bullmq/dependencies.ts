@@ -1,5 +1,5 @@
-// The children of a job. Each is a variable of its parent's task, under the prefix of its outcome. A parent that
-// waits is scheduled far ahead, and whoever resolves its last child moves it.
+// Tracks the children of a job. Each child is a variable of its parent's task, under the prefix of its outcome.
+// A waiting parent is scheduled far in the future, and the process that resolves its last child reschedules it.
 import type { DependenciesOpts, IQueueBackend, ParentKeys } from "bullmq";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { missingParent, otherParent } from "./errors.js";
@@ -34,7 +34,7 @@ export const OUTCOMES = {
 } as const;
 export type Outcome = keyof typeof OUTCOMES;
 
-/** Variables of the queue: one for each parent that waits, so that they can be counted and checked. */
+/** The prefix of the queue variables that mark waiting parents, so that they can be counted and checked. */
 export const WAITING = "waiting/";
 
 const CHILDREN_PER_WRITE = 500;
@@ -53,7 +53,7 @@ const childKey = (outcome: Outcome, jobKey: string): string => memberKey(OUTCOME
 const queueOf = (queue: MeshQueue, { queueKey }: ParentKeys): MeshQueue =>
   queue.qualifiedSibling(queueKey);
 
-/** @param taskId its task, if it has just been added */
+/** @param taskId the parent's task ID, if the parent has just been added */
 export async function findParent(
   queue: MeshQueue,
   { id = "", queueKey }: ParentKeys,
@@ -66,7 +66,7 @@ export async function findParent(
   if (known !== undefined) return { id, queueKey, taskId: known };
   const job = await findJob(own, id);
   if (job === undefined) return missingParent(`${queueKey}:${id}`, "addJob");
-  // Its worker looks for children only if the job has variables.
+  // The parent's worker checks for children only if the job is marked as having variables.
   await changeJob(own, job, "addJob", {});
   return { id, queueKey, taskId: job.task.id };
 }
@@ -104,7 +104,10 @@ export async function markWaiting(queue: MeshQueue, taskId: string): Promise<voi
   await queue.variables.write({ changes: [{ key: WAITING + taskId, value: true }] });
 }
 
-/** A job that was added with a parent already exists. It becomes that parent's child, unless it has another. */
+/**
+ * Handles a job that was added with a parent but already exists. It becomes that parent's child, unless it has
+ * another parent.
+ */
 export async function adoptChild(queue: MeshQueue, task: Task, parent: Parent): Promise<void> {
   const [job] = (await jobsOf(queue, [task])) as [StoredJob];
   const current = parentOf(job);
@@ -125,7 +128,10 @@ export async function adoptChild(queue: MeshQueue, task: Task, parent: Parent): 
     )?.();
 }
 
-/** Moves the parent. Call it once the child's own outcome is durable, so that the parent never sees it active. */
+/**
+ * Reschedules the parent if it is ready. Call it once the child's outcome is durable, so that the parent never
+ * sees the child as active.
+ */
 export type Release = () => Promise<void>;
 
 export async function childCompleted(
@@ -137,7 +143,10 @@ export async function childCompleted(
   return parent && resolveChild(queue, job, parent, ["processed", JSON.parse(result)]);
 }
 
-/** Without one of the options for a failure, the parent keeps waiting until the child is retried or removed. */
+/**
+ * Unless one of BullMQ's options for a failed child is set, the parent keeps waiting until the child is retried
+ * or removed.
+ */
 export async function childFailed(
   queue: MeshQueue,
   job: AnyJob,
@@ -167,7 +176,9 @@ export async function childFailed(
     : undefined;
 }
 
-/** Ends the wait for one child. It is safe to repeat. Returns undefined if the parent must keep waiting. */
+/**
+ * Stops the parent from waiting for one child. Idempotent. Returns undefined if the parent must keep waiting.
+ */
 async function resolveChild(
   queue: MeshQueue,
   job: AnyJob,
@@ -225,7 +236,7 @@ export async function detachChild(
   return wasUnprocessed && left === 0 ? { queue: own, taskId: parent.taskId } : wasUnprocessed;
 }
 
-/** A finished child is retried, so its parent waits for it again. */
+/** Makes a parent wait again for a finished child that is being retried. */
 export async function reopenChild(queue: MeshQueue, job: AnyJob): Promise<void> {
   const parent = parentOf(job);
   if (parent === undefined) return;
@@ -239,7 +250,9 @@ export async function reopenChild(queue: MeshQueue, job: AnyJob): Promise<void> 
   await queueOf(queue, parent).variables.write({ changes });
 }
 
-/** Moves a parent that has nothing left to wait for. A running one checks again when it begins to wait. */
+/**
+ * Reschedules a parent that has nothing left to wait for. A running parent checks again when it starts to wait.
+ */
 export async function releaseIfReady(queue: MeshQueue, taskId: string): Promise<void> {
   const task = await queue.task(taskId);
   if (task?.status === TaskStatus.RUNNING) return;
@@ -261,14 +274,14 @@ export async function releaseIfReady(queue: MeshQueue, taskId: string): Promise<
       });
   }
   await queue.variables.delete([{ key: WAITING + taskId }]);
-  // It may have run and begun to wait again before that deletion.
+  // The parent may have run and started to wait again before the variable was deleted.
   const now = await queue.task(taskId);
   if (now !== undefined && stateOf(now) === "waiting-children") await markWaiting(queue, taskId);
 }
 
 /**
- * Repairs what a crash can leave behind: a parent whose children have finished, and the variable of a parent
- * that is gone. Returns where the next sweep starts.
+ * Repairs what a crash can leave behind: a waiting parent whose children have finished, and the variable of a
+ * parent that no longer exists. Returns where the next sweep starts.
  */
 export async function sweepParents(
   queue: MeshQueue,

@@ -1,5 +1,5 @@
-// BullMQ's events, from a watch of the queue. Changes of state come from the mesh, whoever caused them. The
-// other events are notices that the backends publish.
+// Derives BullMQ's events from a watch of the queue. State changes come from the mesh, whichever client caused
+// them. The other events are notices that the backends publish.
 import { positionAfter, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { AttemptOutcome, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { WatchTasksResponse as Change } from "../../gen/mesh/v1/task_service.js";
@@ -10,12 +10,12 @@ import { jobsOf } from "./jobs.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import type { Notice } from "./variables.js";
 
-/** The ID of an event, and its fields and values in turn. */
+/** The ID of an event, and its alternating field names and values. */
 export type StreamEntry = [string, string[]];
 
-/** The unfinished jobs whose last state is remembered. */
+/** Maximum number of unfinished jobs whose last state is remembered. */
 const MAX_KNOWN = 100_000;
-/** Changes that are looked up together. */
+/** Maximum number of changes whose jobs are looked up together. */
 const MAX_BATCH = 1_000;
 
 interface Known {
@@ -33,7 +33,7 @@ export class EventReader {
   #next: Promise<void> | undefined;
   #lastEventId: string | undefined;
   #isEstablished = false;
-  /** Whether a job has started since the queue was last reported as drained. */
+  /** Whether a job has finished since the queue was last reported as drained. */
   #hasWorked = false;
 
   /** @param lastEventId default: only new events */
@@ -51,7 +51,7 @@ export class EventReader {
   /** Waits for events. Returns none once the reader is closed. */
   async read(): Promise<StreamEntry[]> {
     while (this.#changes.length === 0 && !this.#isClosed()) await this.#receive();
-    // They stay in the buffer if the lookup fails.
+    // The changes stay in the buffer if the lookup fails.
     const changes = this.#changes.slice(0, MAX_BATCH);
     if (this.#isClosed()) return [];
     this.#receive().catch(() => undefined);
@@ -140,7 +140,7 @@ export class EventReader {
     );
   }
 
-  /** @param job as it is now, which can be later than the change */
+  /** @param job the job's current state, which may be newer than the change */
   #eventsOf(change: Change, job: StoredJob | undefined): Notice[] {
     const { id, status, notice } = change;
     if (notice !== undefined) return noticeOf(notice);
@@ -157,7 +157,7 @@ export class EventReader {
       );
       return [];
     }
-    // The backend that removes a job publishes that itself.
+    // The backend that removes a job publishes the "removed" event itself.
     if (status === TaskStatus.CANCELLED || jobId === undefined) return [];
     const events = eventsBeforeEnd(change, jobId, known?.state, job);
     const { event: state = "waiting" } = events.findLast(({ event }) => event !== "stalled") ?? {};

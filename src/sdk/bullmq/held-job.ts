@@ -6,7 +6,7 @@ import type { AnyJob } from "./job-format.js";
 export interface HeldJob {
   readonly assignment: TaskAssignment;
   readonly token: string;
-  /** A processor runs it, as opposed to an application that has called `getNextJob`. */
+  /** True if a processor runs the job, false if the application fetched it with `getNextJob`. */
   readonly isAutomatic: boolean;
   job: AnyJob;
   hasChildren: boolean;
@@ -14,11 +14,11 @@ export interface HeldJob {
   lockedUntilMs: number;
   /** Resolves once the updates that its processor has made so far are stored. */
   lastWrite: Promise<unknown>;
-  /** False once it is finished, or the mesh has taken it away. */
+  /** False once the attempt has finished or the mesh has revoked it. */
   readonly isHeld: () => boolean;
   /**
    * Reports the outcome, and resolves with whether the mesh has accepted it.
-   * @param isAwaited sends the report immediately instead of collecting more
+   * @param isAwaited sends the report immediately instead of batching it
    */
   readonly finish: (result: AttemptResult, isAwaited: boolean) => Promise<boolean>;
   /** Shows progress in the dashboard. */

@@ -1,8 +1,8 @@
-// An external worker from which jobs are pulled. The mesh pushes tasks into free slots, and BullMQ asks for one
-// job at a time, so this opens and closes the slots to match.
+// An external worker from which BullMQ pulls jobs. The mesh pushes tasks into free slots, but BullMQ requests
+// one job at a time, so this class opens and closes the slots to match.
 //
-// It runs in the application's thread. As with BullMQ's locks, a processor that blocks the event loop for longer
-// than the lease loses its job, and an application with forty workers needs no forty threads.
+// It runs in the application's thread, so an application with forty workers does not need forty threads. As
+// with BullMQ's locks, a processor that blocks the event loop for longer than the lease loses its job.
 import { randomBytes } from "node:crypto";
 import { MAX_WORKER_SLOTS, UNSTARTED } from "../../contract/worker-protocol.js";
 import {
@@ -48,7 +48,7 @@ interface Report {
 }
 
 export class Intake {
-  /** Resolves once the leader knows the worker, or it is closed. */
+  /** Resolves once the worker has attached to the leader or has been closed. */
   readonly attached: Promise<void>;
   /** Whether short tasks may be assigned ahead of a free slot. */
   prefetches = false;
@@ -146,14 +146,14 @@ export class Intake {
     return undefined;
   }
 
-  /** Resolves once the reports are durable, or have had their time. */
+  /** Resolves once the reports are durable or the wait for them has timed out. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.pause();
     this.interrupt();
     this.#stopIdleTimer?.();
     await this.#opened;
-    // The last reports are a few microtasks from the outbox.
+    // The last reports need a few more microtasks to reach the outbox.
     await new Promise((resolve) => setImmediate(resolve));
     this.#outbox.flush();
     await this.#worker?.stop(0);
@@ -239,7 +239,10 @@ export class Intake {
     return undefined;
   }
 
-  /** BullMQ does not tell its backend when a worker is paused, or its concurrency is lowered. */
+  /**
+   * Pauses if an assigned task is not pulled in time. BullMQ does not notify its backend when a worker is
+   * paused or its concurrency is lowered.
+   */
   #watchUnclaimed(): void {
     if (this.#stopIdleTimer !== undefined || this.#runner.waiting.size === 0) return;
     const starts = this.#starts;

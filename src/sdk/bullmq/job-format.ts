@@ -12,11 +12,11 @@ import { keyOf, taskTypeOf } from "./names.js";
 import { taskRetentionOf } from "./queue-settings.js";
 
 const DAY_MS = 86_400_000;
-/** A parent is scheduled this far ahead, until its last child moves it. */
+/** A waiting parent is scheduled this far ahead. It is rescheduled when its last child is resolved. */
 export const HOLD_MS = 3_650 * DAY_MS;
-/** A longer delay could not be told from a hold. */
+/** A longer delay could not be distinguished from that of a waiting parent. */
 const MAX_DELAY_MS = HOLD_MS - 365 * DAY_MS;
-/** The name of the workers that have none of their own. */
+/** The default worker name. */
 export const UNNAMED_WORKER = "bullmq";
 
 const RESULT_AS_TEXT = '{"bullmq:json":';
@@ -37,7 +37,7 @@ export interface Attempts {
   readonly stacktrace?: string | undefined;
   /** The telemetry context for the next attempt. */
   readonly trace?: string | undefined;
-  /** Where that attempt put the job, for the events. */
+  /** The state that the attempt moved the job to. Events are derived from it. */
   readonly next?: "delayed" | "waiting-children" | undefined;
   readonly dueAtMs?: number | undefined;
 }
@@ -49,11 +49,11 @@ export interface Envelope {
   readonly timestamp: number;
   readonly parent?: Parent | undefined;
   readonly scheduler?: string | undefined;
-  /** It was added as the parent of a flow. */
+  /** The job was added as the parent of a flow. */
   readonly hasChildren?: true | undefined;
   /** The task has variables, which a worker must read before the first attempt too. */
   readonly hasChanges?: true | undefined;
-  /** Of an earlier task of the same job. */
+  /** The counters of an earlier task of the same job. */
   readonly attempts?: Attempts | undefined;
 }
 
@@ -66,9 +66,9 @@ export interface JobChanges {
   priority?: number;
   /** Null once the job is detached. */
   parent?: Parent | null;
-  /** Why its next attempt fails without being processed. */
+  /** Why the job's next attempt fails without being processed. */
   failure?: string;
-  /** It does not wait for its remaining children. */
+  /** The job does not wait for its remaining children. */
   continues?: true;
 }
 
@@ -163,9 +163,9 @@ export interface Placement {
   readonly taskId: string;
   readonly meshQueue: string;
   readonly priority: number;
-  /** When it is due, if it is delayed. A time keeps the order of jobs that are due together. */
+  /** When a delayed job is due. An absolute time preserves the order of jobs that are due together. */
   readonly runAtMs: number | undefined;
-  /** The job is found by a key, because its task ID does not follow from its ID. */
+  /** The job is found by a unique key, because its task ID cannot be derived from its job ID. */
   readonly isKeyed: boolean;
   readonly queueRetention: QueueRetention;
 }
@@ -229,7 +229,7 @@ export function parentOf({ envelope, changes }: AnyJob): Parent | undefined {
   return changes.parent === undefined ? envelope.parent : (changes.parent ?? undefined);
 }
 
-/** Whether it is the parent of a flow, and no failed child has ended its wait. */
+/** Whether the job is the parent of a flow and no failed child has ended its wait. */
 export function mustWaitForChildren({ envelope, changes }: AnyJob): boolean {
   return (
     envelope.hasChildren === true && changes.failure === undefined && changes.continues !== true
@@ -243,7 +243,7 @@ export function stallsOf({ history }: TaskState, afterFence = 0): number {
   ).length;
 }
 
-/** Adds what the mesh has recorded since the stored counters. */
+/** Returns the stored counters plus the attempts that the mesh has recorded since. */
 export function attemptsOf({ task, envelope, changes }: AnyJob): Attempts {
   const stored = changes.attempts ?? envelope.attempts ?? { made: 0, started: 0, fence: 0 };
   if (task.fence <= stored.fence) return stored;

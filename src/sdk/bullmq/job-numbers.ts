@@ -7,7 +7,9 @@ export const COUNTER_KEY = "last-id";
 
 const MIN_BLOCK = 100;
 const MAX_BLOCK = 100_000;
-/** A block is not used for longer, because a mesh that is restored or replaced may give it out again. */
+/**
+ * A block expires after this time, because a mesh that is restored or replaced may hand out its numbers again.
+ */
 const BLOCK_MS = 10_000;
 
 export class JobNumbers {

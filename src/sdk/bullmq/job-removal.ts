@@ -1,4 +1,5 @@
-// Removes jobs, with what refers to them: one with its children, those in a state, or the whole queue.
+// Removes jobs and the references to them. It can remove one job with its children, the jobs in a state, or the
+// whole queue.
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import { releaseIdOf } from "./deduplication.js";
@@ -79,7 +80,7 @@ async function removeAll(all: readonly Located[]): Promise<void> {
   const byQueue = new Map<MeshQueue, StoredJob[]>();
   for (const { queue, job } of all)
     if (byQueue.get(queue)?.push(job) === undefined) byQueue.set(queue, [job]);
-  // All tasks go first. Otherwise a parent could start because its children were removed.
+  // Remove all tasks first. Otherwise a parent could start because its children were removed.
   const removals = [...byQueue].map(
     async ([queue, jobs]) => [queue, await removeOnly(queue, jobs)] as const,
   );

@@ -127,7 +127,7 @@ export async function changeJob(
   return replaceJob(queue, task.id, { ...envelope, hasChanges: true }, data, edit);
 }
 
-/** Returns false if the task is running, has finished or is gone. */
+/** Returns false if the task is running, has finished or no longer exists. */
 export async function editTask(
   queue: MeshQueue,
   id: string,
@@ -154,7 +154,9 @@ export function replaceJob(
   );
 }
 
-/** Sends an encoded envelope, and if the mesh rejects the JSON of its data, that data as text. */
+/**
+ * Sends an encoded envelope. If the mesh rejects the JSON of its data, sends it again with the data as text.
+ */
 export async function withEnvelope<T>(
   envelope: Envelope,
   data: string,

@@ -14,7 +14,7 @@ export class Limiter {
     this.#variables = variables;
   }
 
-  /** False if the window had room when it was last seen. */
+  /** False if the window had capacity when it was last read. */
   get mayBeFull(): boolean {
     return (this.#window?.value ?? 0) >= this.#limit.max;
   }
@@ -53,7 +53,10 @@ export async function removeWindow(variables: Variables): Promise<boolean> {
   return (await variables.write(write)).isWritten;
 }
 
-/** The rest of the window, if at least `maxJobs` have started in it. Without `maxJobs`, -2 means no window. */
+/**
+ * The remaining time of the window, if at least `maxJobs` have started in it. Without `maxJobs`, -2 means no
+ * window.
+ */
 export async function windowTtlMs(
   variables: Variables,
   maxJobs: number | undefined,

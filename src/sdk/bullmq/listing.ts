@@ -8,7 +8,10 @@ import { isRemoved, meshPriorityOf, stateOf } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
 const PAGE_TASKS = 500;
-/** The mesh lists tasks in the order of submission. Up to this many are read whole, and sorted as in BullMQ. */
+/**
+ * The mesh lists tasks in submission order. If a state has at most this many, all are read and sorted as in
+ * BullMQ.
+ */
 const MAX_SORTED = 1_000;
 
 interface Listing {

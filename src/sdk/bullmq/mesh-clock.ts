@@ -1,4 +1,4 @@
-// Converts times of this machine to those of the mesh, so that a delay is right although the clocks differ.
+// Converts local time to log time, so that delays are correct even if the clocks differ.
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 
 /** A smaller change is ignored, because a changing correction would reorder jobs that are due together. */

@@ -1,4 +1,4 @@
-// One BullMQ queue, with what all its objects in this process share.
+// One BullMQ queue, and the state that all of its BullMQ objects in this process share.
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { Queue } from "../../gen/mesh/v1/queue_service.js";
@@ -38,7 +38,10 @@ export class MeshQueue {
   lastSent: Promise<unknown> = Promise.resolve();
   /** Resolves once the latest call that adds jobs has finished. */
   lastAdded: Promise<unknown> = Promise.resolve();
-  /** By the ID of each task that is being submitted: resolves once its caller has had the response. */
+  /**
+   * For each task that is being submitted, by ID: a promise that resolves once the caller has received the
+   * response.
+   */
   readonly submitting = new Map<string, Promise<unknown>>();
   /** Resolves once the watches of this process are established. */
   opened: Promise<void> = Promise.resolve();
@@ -46,7 +49,7 @@ export class MeshQueue {
   readonly #turns = new Map<string, Promise<unknown>>();
   #nextTurn: Promise<unknown> | undefined;
   readonly #unsettled = new Set<Promise<unknown>>();
-  /** When each job finished that BullMQ considers removed and the mesh may still hold, by task ID. */
+  /** Finish times, by task ID, of the jobs that BullMQ considers removed but the mesh may still retain. */
   readonly #removed = new Map<string, number>();
 
   static of(session: Session, name: string, prefix: string = DEFAULT_PREFIX): MeshQueue {
@@ -94,7 +97,10 @@ export class MeshQueue {
     return { prefix: key.slice(0, end), queueName, id: id.join(":") };
   }
 
-  /** The response reaches the caller through several promises, so it takes the rest of that turn. */
+  /**
+   * Tracks a submission until its caller has the response. The response passes through several promises, so
+   * this waits for the next event loop turn.
+   */
   expectReturn(taskId: string, submission: Promise<unknown>): void {
     const afterTurn = async (): Promise<void> => {
       await (this.#nextTurn ??= nextTurn().then(() => (this.#nextTurn = undefined)));
@@ -155,7 +161,7 @@ export class MeshQueue {
     return this.session.getQueue(this.meshName, true);
   }
 
-  /** Converts a time of this machine, after comparing the clocks. */
+  /** Converts a local time to log time, after measuring the clock offset again. */
   async meshTimeOf(localMs: number): Promise<number> {
     await this.status();
     return this.session.clock.meshTimeOf(localMs);
@@ -191,7 +197,7 @@ export class MeshQueue {
     } while (cursor !== "");
   }
 
-  /** Those of up to 1,000 tasks that exist. */
+  /** Returns the tasks that exist, for up to 1,000 IDs. */
   async tasks(ids: readonly string[]): Promise<Task[]> {
     const tasks: Task[] = [];
     if (ids.length === 0) return tasks;

@@ -8,10 +8,10 @@ const MINUTE_MS = 60_000;
 
 interface Series {
   readonly count: number;
-  /** The time and the count at which the current minute began to be counted. */
+  /** The time and the total count when counting of the current minute started. */
   readonly sinceMs: number;
   readonly countBefore: number;
-  /** The earlier minutes, newest first. */
+  /** The counts of the earlier minutes, newest first. */
   readonly minutes: readonly number[];
 }
 

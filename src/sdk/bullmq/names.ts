@@ -37,13 +37,16 @@ export function taskTypeOf(meshQueue: string): string {
   return `bullmq:${meshQueue}`;
 }
 
-/** An application's ID in a form that fits any key of the mesh. */
+/** Converts an application's ID to a form that is valid in any mesh key. */
 export function keyOf(id: string): string {
   const fits = id.length <= MAX_KEY_LENGTH && isPlain(id) && !id.startsWith("#");
   return fits ? id : `#${digestOf(id).toString("base64url")}`;
 }
 
-/** The task IDs of numbered jobs: a stem for the queue, and then the number. No lookup is needed either way. */
+/**
+ * Converts between the job IDs and task IDs of numbered jobs, without a lookup. A task ID is a prefix derived
+ * from the queue, followed by the number.
+ */
 export class NumberedTaskIds {
   readonly #stem: string;
 
@@ -54,7 +57,7 @@ export class NumberedTaskIds {
     this.#stem = `0${digits.join("")}`;
   }
 
-  /** Undefined if the job ID is not such a number. */
+  /** Undefined if the job ID is not a valid job number. */
   taskIdOf(jobId: string): string | undefined {
     if (!/^[1-9]\d{0,14}$/.test(jobId)) return undefined;
     const digits = Number(jobId).toString(32).padStart(NUMBER_LENGTH, "0");

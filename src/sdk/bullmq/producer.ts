@@ -21,7 +21,7 @@ interface Added {
 /** Sends a draft once the jobs that were added before it have been sent. Call it once, if at all. */
 export type Send = (draft: Draft) => Promise<Task | undefined>;
 
-/** Returns the IDs of the jobs, which for a duplicate is that of the existing job. */
+/** Returns the IDs of the jobs. For a duplicate, it returns the ID of the existing job. */
 export async function addJobs(queue: MeshQueue, jobs: readonly NewJob[]): Promise<string[]> {
   const added = Promise.all(start(queue, jobs, new Map()));
   queue.lastAdded = added.catch(() => undefined);
@@ -43,7 +43,7 @@ export async function addFlows(
   for (let rest = nodes; rest.length > 0; rest = rest.filter((node) => !results.has(node))) {
     const unadded = new Set(rest.map(keyOf));
     const level = rest.filter(({ job }) => !unadded.has(job.parentKey ?? ""));
-    // A job that names itself or a descendant as its parent finds none.
+    // A job that names itself or a descendant as its parent fails the parent lookup.
     const byQueue = new Map<MeshQueue, (typeof nodes)[number][]>();
     for (const node of level.length > 0 ? level : rest) {
       const error = errors.get(node.job.parentKey);
@@ -63,7 +63,7 @@ export async function addFlows(
     );
     await Promise.all(additions);
   }
-  // BullMQ looks only at the results of the roots, so it would not notice a missing child.
+  // BullMQ checks only the results of the roots, so it would not notice a missing child.
   const [failure] = [...errors.values()].filter(
     (error) => !("code" in error) || typeof error.code !== "number",
   );

@@ -43,7 +43,7 @@ export class QueueSettings {
   readonly #local: Meta = {};
   #retention: Promise<QueueRetention> | undefined;
   #retentionAtMs = 0;
-  /** The lowest counts that the jobs of this process have asked for. */
+  /** The lowest retention counts that the jobs of this process have requested. */
   #counts: QueueRetention = {};
 
   constructor(session: Session, meshQueue: string) {
@@ -89,8 +89,8 @@ export class QueueSettings {
   }
 
   /**
-   * The retention of the queue, once it has the counts that these jobs ask for. As in BullMQ, a count applies
-   * to the whole queue, so the lowest one wins.
+   * Applies the retention counts that these jobs request, and returns the queue's retention. As in BullMQ, a
+   * count applies to the whole queue, so the lowest one wins.
    */
   retentionFor(jobs: readonly KeepOptions[]): Promise<QueueRetention> {
     const before = this.#counts;

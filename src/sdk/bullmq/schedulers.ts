@@ -58,7 +58,7 @@ export function findScheduler(
   return queue.variables.get({ key: schedulerKey(id) });
 }
 
-/** By the time of their next jobs. */
+/** Returns the schedulers, sorted by the time of their next jobs. */
 export async function listSchedulers(queue: MeshQueue): Promise<Scheduler[]> {
   const all = await queue.variables.all<Scheduler>({ key: SCHEDULERS });
   return all.map(({ value }) => value).sort((a, b) => a.nextAtMs - b.nextAtMs);
@@ -68,7 +68,7 @@ export async function countSchedulers(queue: MeshQueue): Promise<number> {
   return (await queue.variables.count({ key: SCHEDULERS }))[0] ?? 0;
 }
 
-/** Removing such a job would stop its scheduler. */
+/** Whether the job is its scheduler's next iteration. Removing that job would stop the scheduler. */
 export async function isNextIteration(
   queue: MeshQueue,
   { task, envelope }: StoredJob,
@@ -134,7 +134,7 @@ async function nextTimeOf(
     // Another replica has just created the scheduler, and the write will fail.
     if ((await findScheduler(queue, id))?.value.nextAtMs !== old?.nextAtMs) break;
     if (every) atMs += every;
-    // That occurrence was promoted and has started, so the one after it stays.
+    // That occurrence was promoted and has started, so keep the one after it.
     else if (unstartedAtMs !== undefined) atMs = unstartedAtMs;
     else throw iterationExists();
   }
@@ -142,8 +142,9 @@ async function nextTimeOf(
 }
 
 /**
- * Submits or updates the next job. An upsert looks for the old job after it has written the variable, and
- * reads the variable after it has submitted the new job. Of two concurrent upserts, one therefore sees the other.
+ * Submits or updates the next job. An upsert checks for the old job after it has written the variable, and
+ * reads the variable after it has submitted the new job. Of two concurrent upserts, one therefore sees the
+ * other.
  */
 async function addIteration(queue: MeshQueue, scheduler: Scheduler, draft: Draft): Promise<void> {
   const { envelope, data, request } = draft;
@@ -180,7 +181,8 @@ export async function advanceScheduler(
     const value = { ...old, nextAtMs, iteration: old.iteration + 1, producerId };
     stored = (await queue.variables.replace(schedulerKey(id), stored, { value })).current;
   }
-  // This also holds when the producer runs again, in case its first worker failed before it added the job.
+  // The check also passes when the producing job runs again, in case its first worker failed before adding the
+  // next job.
   if (stored === undefined || stored.value.producerId !== producerId) return null;
   const draft = await iterationOf(queue, stored.value, jobOptions);
   const { id: jobId } = draft.envelope;

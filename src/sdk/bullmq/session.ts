@@ -75,7 +75,10 @@ export class Session {
     return this.#isClosed;
   }
 
-  /** Returns the function that ends this use. The last one closes the connection. */
+  /**
+   * Takes a reference to the connection, and returns the function that releases it. Releasing the last one
+   * closes the connection.
+   */
   use(): () => Promise<void> {
     this.#users += 1;
     return async () => {
@@ -124,7 +127,7 @@ export class Session {
     }
   }
 
-  /** Also sets the clock. */
+  /** Also updates `clock` from the response. */
   async getQueue(name: string, linearizable: boolean): Promise<Queue> {
     const sentAtMs = monotonicMs();
     const { queue, nowMs } = await this.call("getQueue", { name, linearizable });
@@ -153,7 +156,7 @@ export class Session {
     try {
       return await call();
     } catch (error) {
-      // Invalid credentials are found on the first call, and are the reason for every failure after it.
+      // Invalid credentials are detected on the first call. Report them as the cause of every later failure.
       this.#connection.calls.closing.throwIfAborted();
       throw errorFrom(error);
     }

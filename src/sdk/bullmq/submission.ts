@@ -57,7 +57,9 @@ export function draftOf(
   return { envelope, data, request, queueRetention };
 }
 
-/** Sends the task before it returns. Resolves with the task that already has the job's ID, if there is one. */
+/**
+ * Queues the submission synchronously. Resolves with the task that already has the job's ID, if there is one.
+ */
 export function submitDraft(queue: MeshQueue, draft: Draft): Promise<Task | undefined> {
   const existing = submit(queue, draft);
   queue.expectReturn(draft.request.id, existing);

@@ -22,7 +22,7 @@ export async function changeTasks(
   return ids;
 }
 
-/** Returns the IDs of the removed tasks. A task that has started since it was read stays. */
+/** Returns the IDs of the removed tasks. A task that has started since it was read is not removed. */
 export async function removeTasks(queue: MeshQueue, tasks: readonly Task[]): Promise<Set<string>> {
   const removed = new Set<string>();
   for (let from = 0; from < tasks.length; from += SEARCH_LIMITS.ids) {

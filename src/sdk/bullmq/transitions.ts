@@ -1,4 +1,4 @@
-// Ends the attempt of an active job: completed, failed, retried, delayed or waiting for children.
+// Finishes the attempt of an active job as completed, failed, retried, delayed or waiting for children.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { MoveToWaitingChildrenOpts } from "bullmq";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -42,7 +42,7 @@ const ANY_TOKEN = "0";
 const RETRY_MS = 200;
 const PROMOTION_POLL_MS = 5;
 const MAX_PROMOTION_POLLS = 20;
-/** The stack traces of a job, in characters. The oldest are dropped first. */
+/** Maximum total length of a job's stack traces, in characters. The oldest are dropped first. */
 const MAX_STACKTRACE_LENGTH = 200_000;
 const MAX_REASON_LENGTH = 65_536;
 
@@ -75,7 +75,7 @@ export class Transitions {
     const held = queue.held.get(jobId);
     if (held?.isHeld() === true) {
       if (token !== held.token && token !== ANY_TOKEN) throw lockMismatch(jobId, command);
-      // Its events must precede those of the transition.
+      // The events of the job's pending updates must precede those of the transition.
       await held.lastWrite;
       return new Transitions(queue, held, command);
     }
@@ -123,7 +123,7 @@ export class Transitions {
       ? await this.#persistently(() => childCompleted(queue, job, json))
       : undefined;
     const isRemoved = removesImmediately(keep ?? consumer?.options.removeOnComplete);
-    // Its ID is free once it is removed, and a listener may rely on that.
+    // The job's ID is free once the job is removed, and a listener may rely on that.
     const freesId = opts.deduplication !== undefined || (isRemoved && opts.jobId !== undefined);
     const isAwaited = !held.isAutomatic || freesId || release !== undefined;
     const finished = this.#finish({ kind: "result", json: stored }, isAwaited, isRemoved, release);
@@ -147,7 +147,7 @@ export class Transitions {
     this.#count(consumer, "failed");
   }
 
-  /** @param fields those of a failure, or undefined if the attempt does not count */
+  /** @param fields the details of a failure, or undefined if the attempt does not count */
   async requeue(delayMs: number, fields: FailureFields | undefined): Promise<void> {
     const snoozeMs = checkedDelay(delayMs);
     const due = snoozeMs > 0 ? ({ next: "delayed", dueAtMs: Date.now() + snoozeMs } as const) : {};
@@ -215,7 +215,8 @@ export class Transitions {
     const { job } = this.#held;
     await this.#report(result, isAwaited);
     if (isRemoved) this.#queue.markRemoved(job.task.id);
-    // Neither is needed for correctness: a finished job holds no ID, and the sweep moves the parent.
+    // Neither call is needed for correctness: a finished job holds no deduplication ID, and the sweep
+    // reschedules the parent.
     await Promise.all([releaseIdOf(this.#queue, job, false), release?.()]).catch(unlessTemporary);
   }
 

@@ -146,7 +146,7 @@ export class Variables {
   }
 }
 
-/** The key of one of a family of variables. It never ends in "/", so it cannot be taken for a prefix. */
+/** The key of one variable under a prefix. It never ends in "/", so it cannot be mistaken for a prefix. */
 export function memberKey(prefix: string, member: string): string {
   return prefix + JSON.stringify(member);
 }

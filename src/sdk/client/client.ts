@@ -177,8 +177,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
-   * Submits several tasks. Each is accepted or rejected independently, except that the order of a
-   * concurrency key has no gap: after a temporary failure, its remaining tasks are not sent.
+   * Submits several tasks. Each is accepted or rejected independently, with one exception that preserves order:
+   * after a task with a concurrency key fails temporarily, the remaining tasks with that key are not sent.
    *
    * @returns the outcomes, in input order
    */

@@ -86,7 +86,7 @@ export function lazyConnection(
   const calls = new OpenCalls(timeoutMs);
   let prepared: Prepared | undefined;
   let isStopped = false;
-  // The first call looks for nodes, which runs this. Lookups never overlap.
+  // The client's first call triggers node discovery, which runs this function. Lookups never overlap.
   const directory = new FoundNodes(async () => {
     prepared ??= await prepare(options).catch((error: unknown) => {
       calls.fail(error);

@@ -1,4 +1,5 @@
-// Tracks whether a submission has left the client, so that a timeout can say if it was accepted.
+// Tracks whether a submission has left the client, so that a timeout can report whether it may have been
+// accepted.
 import type { DeliveryStage, GivenUp } from "../../platform/tracing/send-spans.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
