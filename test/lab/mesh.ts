@@ -8,7 +8,7 @@ import { loadConfig } from "rolldown/config";
 import { packageRoot } from "../../src/bootstrap/setup.mjs";
 import { CompileError, type Solution, substitute } from "./substitute.js";
 
-/** What the build reads at run time, relative to its package. */
+/** The files that the built product reads at run time, relative to its package. */
 const COPIED = ["package.json", "cluster.config.json", "dist"];
 const LINKED = ["node_modules", "proto"];
 /** Files in `dist` that are rebuilt or not needed. */

@@ -93,7 +93,7 @@ async function witnessed(mesh: TestMesh, taskId: string): Promise<void> {
 }
 
 function ownerOf(mesh: TestMesh, taskId: string): Promise<string> {
-  return waitFor("an owner", async () => (await mesh.http.task(taskId)).workerId ?? undefined);
+  return waitFor("the task has an owner", async () => (await mesh.http.task(taskId)).workerId ?? undefined);
 }
 
 test("a frozen worker keeps its task on the default lease", async () => {

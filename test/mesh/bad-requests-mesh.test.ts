@@ -22,7 +22,7 @@ function refused<Request, Response>(
     const bounds = { deadline: Date.now() + 10_000 };
     stub(request, new Metadata(), bounds, (error) => {
       if (error?.code === status.INVALID_ARGUMENT) resolve(problemOf(error)?.message ?? "");
-      else reject(error ?? new Error("it was answered"));
+      else reject(error ?? new Error("the call unexpectedly succeeded"));
     });
   });
 }

@@ -39,7 +39,7 @@ describe("five nodes that start simultaneously on an empty Redis", () => {
     await mesh.redis.flush();
 
     const client = new Redis(mesh.redis.url);
-    await waitFor("all are registered", async () => {
+    await waitFor("all nodes are registered again", async () => {
       const ids = await client.smembers("{tm:test}:registry:index");
       return ids.length === 5 && (await client.exists("{tm:test}:registry:formation")) === 1;
     });
@@ -58,7 +58,7 @@ describe("five nodes that start simultaneously on an empty Redis", () => {
     expect(workers.find(({ id }) => id === "n6")).toMatchObject({ role: "learner" });
     const items = Array.from({ length: 120 }, () => ({ type: "sleep", data: { ms: 50 } }));
     await mesh.http.expectOk("POST", "/tasks/batch", items);
-    await waitFor("the sixth has completed some", async () => {
+    await waitFor("the sixth node has completed a task", async () => {
       const tasks = await mesh.http.tasksOf("default", "completed");
       return tasks.some(({ workerId }) => workerId === "n6");
     });

@@ -175,7 +175,7 @@ describe("a mesh with certificates and tokens", () => {
     };
     const wrong = `taskmesh_000000000000_${"A".repeat(43)}`;
 
-    await waitFor("he is told to wait", async () => {
+    await waitFor("the caller is rate-limited", async () => {
       const answers = await Promise.all(Array.from({ length: 30 }, () => call(wrong)));
       return answers.includes("RESOURCE_EXHAUSTED");
     });

@@ -40,7 +40,7 @@ async function timersGoOn(name: string): Promise<void> {
     expect(distanceMs(createdAt)).toBeLessThan(60_000);
     expect(distanceMs(finishedAt ?? "")).toBeLessThan(60_000);
   }
-  await waitFor("occurrences come", async () => {
+  await waitFor("the schedule has fired twice", async () => {
     const { fired } = await mesh.http.expectOk<{ fired: number }>("GET", `/schedules/${name}`);
     return fired >= 2;
   });

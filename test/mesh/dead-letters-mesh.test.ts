@@ -138,7 +138,7 @@ describe("a finished task", () => {
       ids.push(id);
     }
 
-    await waitFor("only five are left", async () => (await mesh.http.counts()).completed === 5);
+    await waitFor("only five completed tasks remain", async () => (await mesh.http.counts()).completed === 5);
 
     const left = await mesh.http.tasksOf("counted");
     expect(left.map(({ id }) => id)).toEqual(ids.slice(-5).reverse());
@@ -150,7 +150,7 @@ describe("a finished task", () => {
     const { id } = await mesh.http.submit(task);
     await mesh.http.expectOk("DELETE", `/tasks/${id}`);
 
-    await waitFor("it is gone", async () => {
+    await waitFor("the task has been removed", async () => {
       return (await mesh.http.call("GET", `/tasks/${id}`)).status === 404;
     });
 

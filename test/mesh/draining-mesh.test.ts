@@ -21,7 +21,7 @@ async function stateOf(id: string): Promise<string | undefined> {
 const drained = (id: string): Promise<unknown> =>
   waitFor(`${id} is drained`, async () => {
     const state = await stateOf(id);
-    if (state !== "drained") throw new Error(`it is ${String(state)}`);
+    if (state !== "drained") throw new Error(`the worker's state is ${String(state)}`);
     return true;
   });
 
@@ -52,7 +52,7 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
 
     expect(await mesh.leader()).not.toBe(leader);
     const others = ["n1", "n2", "n3", "n4"].filter((id) => id !== leader);
-    await waitFor("the others vote", async () => (await voters()).join() === others.join());
+    await waitFor("the other three nodes are the voters", async () => (await voters()).join() === others.join());
     await expectCompletedOnce(mesh.http, "drain", acknowledged);
   });
 
@@ -61,7 +61,7 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     const node = await mesh.follower();
     const items = Array.from({ length: 6 }, () => ({ type: "sleep", data: { ms: 3_000 } }));
     await mesh.http.expectOk("POST", "/tasks/batch", items);
-    await waitFor("it runs two", async () => {
+    await waitFor("the node is running two tasks", async () => {
       const worker = (await mesh.http.workers()).find(({ id }) => id === node);
       return worker?.running === 2;
     });
@@ -82,7 +82,7 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     const node = await mesh.follower();
     const items = Array.from({ length: 6 }, () => ({ type: "sleep", data: { ms: 4_000 } }));
     await mesh.http.expectOk("POST", "/tasks/batch", items);
-    await waitFor("it runs two", async () => {
+    await waitFor("the node is running two tasks", async () => {
       const worker = (await mesh.http.workers()).find(({ id }) => id === node);
       return worker?.running === 2;
     });
@@ -90,7 +90,7 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     await drain(node);
     await drained(node);
 
-    const all = await waitFor("all have ended", async () => {
+    const all = await waitFor("all six tasks have completed", async () => {
       const tasks = await mesh.http.tasksOf("default", "completed");
       return tasks.length === 6 && tasks;
     });
@@ -111,16 +111,16 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     await mesh.leader();
     await drained(node);
     await mesh.startNode(leader);
-    await waitFor("three vote", async () => (await voters()).length === 3);
+    await waitFor("there are three voters", async () => (await voters()).length === 3);
 
     await mesh.stopNode(node);
-    await waitFor("it is no member", async () => (await stateOf(node)) === undefined);
+    await waitFor("the node is no longer a member", async () => (await stateOf(node)) === undefined);
 
     await mesh.startNode(node);
-    await waitFor("it is back", async () => (await stateOf(node)) === "active");
+    await waitFor("the node is active again", async () => (await stateOf(node)) === "active");
   });
 
-  test("the last active worker is rejected", async () => {
+  test("of the last active worker is rejected", async () => {
     mesh = await startMesh({ nodes: 2 });
     const first = await mesh.follower();
     const second = await mesh.leader();

@@ -86,7 +86,7 @@ test("payloads are encrypted on disk and in Redis, and readable by authorized ca
     },
   });
   const events = new EventClient(`${mesh.http.url}/events`);
-  await waitFor("changes are told", () => events.isOpen);
+  await waitFor("the event stream is open", () => events.isOpen);
   const metadata = { note: SECRET };
   const large = SECRET.repeat(200);
 
@@ -118,7 +118,7 @@ test("payloads are encrypted on disk and in Redis, and readable by authorized ca
   expect(await mesh.http.ended(next.id)).toMatchObject({
     result: [{ result: { output: `Processed: ${SECRET}` } }],
   });
-  await waitFor("the lines are kept", async () => {
+  await waitFor("both log lines are stored", async () => {
     const { lines } = await mesh.http.expectOk<{ readonly lines: readonly unknown[] }>(
       ...(["GET", `/tasks/${told.id}/logs`] as const),
     );
@@ -141,7 +141,7 @@ test("payloads are encrypted on disk and in Redis, and readable by authorized ca
   expect(JSON.stringify(await mesh.http.expectOk("GET", `/tasks/${dead.id}/why`))).toContain(
     `${SECRET} at the end`,
   );
-  await waitFor("the end of the attempt is told", () =>
+  await waitFor("the dead task's event has arrived", () =>
     events.told.some((told) => told.id === dead.id && told.status === "dead"),
   );
   events.close();
@@ -183,7 +183,7 @@ test("tasks that are pending during a key rotation run with their original data"
   const before = await submit("before");
   const key = rotate();
   const ids = [before.id];
-  await waitFor("the new key encrypts", async () => {
+  await waitFor("a payload is encrypted with the new key", async () => {
     ids.push((await submit("after")).id);
     return filesWith(`1.${key}.`, await mesh.redis.saved()).length > 0;
   });

@@ -84,21 +84,21 @@ describe("an external worker", () => {
     const done = await mesh.http.ended(second.id);
     expect(done).toMatchObject({ status: "completed", attempts: 2 });
     expect(done.result).toEqual({ fence: done.fence, attempt: 2 });
-    await waitFor("its log has both lines", async () => {
+    await waitFor("the task's log has both lines", async () => {
       const path = `/tasks/${second.id}/logs`;
       const { lines } = await mesh.http.expectOk<{ lines: unknown[] }>("GET", path);
       return lines.length === 2;
     });
     expect(await mesh.http.ended(hopeless.id)).toMatchObject({ status: "dead", attempts: 1 });
-    await waitFor("it tells its progress", async () => {
+    await waitFor("the task has reported its progress", async () => {
       return (await mesh.http.task(endless.id)).progress === 40;
     });
     await mesh.http.expectOk("DELETE", `/tasks/${endless.id}`);
-    await waitFor("it was told to stop", () => reasons.length === 1);
+    await waitFor("the handler's signal has been aborted", () => reasons.length === 1);
     expect(reasons).toMatchObject([{ reason: "cancelled" }]);
   });
 
-  test("takes tasks only from its queues, and why explains the others", async () => {
+  test("takes tasks only from its queues, and /why explains why other tasks wait", async () => {
     const reports = await attach("n1", {
       queues: ["reports"],
       handlers: { page: () => "printed" },
@@ -176,7 +176,7 @@ describe("an external worker", () => {
     const find = async () => (await mesh.http.workers()).find(({ id }) => id === worker.id);
 
     expect(worker.id).toMatch(/^mailer~[0-9a-f]{16}$/);
-    await waitFor("it takes work", async () => (await find())?.state === "active");
+    await waitFor("the worker is active", async () => (await find())?.state === "active");
     expect(await find()).toMatchObject({ role: "external", attachedBy: "n2", concurrency: 3 });
     const cluster = await mesh.http.expectOk<{ members: unknown[] }>("GET", "/cluster");
     expect(cluster.members).toHaveLength(3);
@@ -186,7 +186,7 @@ describe("an external worker", () => {
     expect(its).toMatchObject({ tasks: [{ id }] });
 
     await worker.stop();
-    await waitFor("it is gone", async () => (await find()) === undefined);
+    await waitFor("the worker is no longer listed", async () => (await find()) === undefined);
   });
 
   test("that is stopping finishes short tasks and hands back long ones", async () => {
@@ -204,7 +204,7 @@ describe("an external worker", () => {
     const short = await mesh.http.submit({ type: "wait", data: { ms: 100 } });
     const long = await mesh.http.submit({ type: "wait", data: { ms: 60_000 } });
     for (const { id } of [short, long]) {
-      await waitFor("it runs", async () => (await mesh.http.task(id)).startedAt !== null);
+      await waitFor("the task has started", async () => (await mesh.http.task(id)).startedAt !== null);
     }
 
     await stopping.stop();
@@ -228,10 +228,10 @@ describe("an external worker", () => {
       },
     });
     const { id } = await mesh.http.submit({ type: "long" });
-    await waitFor("it runs", () => starts === 1);
+    await waitFor("the handler has started", () => starts === 1);
 
     mesh.kill(node);
-    await waitFor("another node has it", async () => {
+    await waitFor("the worker is attached to another node", async () => {
       const found = (await mesh.http.workers()).find((one) => one.id === worker.id);
       return found?.state === "active" && found.attachedBy !== node;
     });

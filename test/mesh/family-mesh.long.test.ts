@@ -294,7 +294,7 @@ test("a retry with dependents restores exactly what the cancellation cancelled",
 test("a parent that is cancelled while submitting completes every child after a retry", async () => {
   await mesh.http.expectOk("POST", "/queues/flood/pause");
   const { id } = await mesh.http.submit({ type: "flood" });
-  await waitFor("it has a child", async () => (await resultsOf(id, "limit=1")).results.length > 0);
+  await waitFor("the parent has a child", async () => (await resultsOf(id, "limit=1")).results.length > 0);
   await mesh.http.expectOk("DELETE", `/tasks/${id}?descendants=true`);
   expect(await mesh.http.expectOk("GET", `/tasks?parent=${id}&status=pending`)).toMatchObject({
     tasks: [],
@@ -340,7 +340,7 @@ test("waits for chains of descendants that share an ordered key, and replays eac
 test.each([
   ["share", "default"],
   ["shareScoped", "mail"],
-])("%s waits for the holder of its child's unique key in the queue %s", async (type, queue) => {
+])("%s waits for the task that owns its child's unique key in the queue %s", async (type, queue) => {
   const uniqueKey = `held in ${queue}`;
   const holder = await mesh.http.submit({ ...LATER, queue, uniqueKey });
   const { id } = await mesh.http.submit({ type, queue: "mail", data: uniqueKey });
@@ -356,7 +356,7 @@ test.each([
   expect((await resultsOf(id, "")).results).toMatchObject([{ id: holder.id }]);
 });
 
-test("a wait fails if the token may not see the holder of a child's unique key", async () => {
+test("a wait fails if the token may not see the task that owns a child's unique key", async () => {
   const holder = await mesh.http.submit({ ...LATER, uniqueKey: "hidden" });
   const { id } = await mail.submit({ type: "shareScoped", queue: "mail", data: "hidden" });
 

@@ -27,7 +27,7 @@ afterEach(() => {
 });
 afterAll(() => mesh.close(), 60_000);
 
-/** Checks that after `during` the mesh has the same leader and term, and still runs tasks. */
+/** Checks that after `during` has run, the mesh has the same leader and term, and still runs tasks. */
 async function isAtWork(during: () => Promise<void>): Promise<void> {
   const leader = await mesh.leader();
   const term = mesh.termOf(leader);
@@ -147,7 +147,7 @@ test(
         if (calls % 100 === 0) await new Promise(setImmediate);
       }
 
-      await waitFor("it is cut off", () => session.destroyed || session.closed || undefined);
+      await waitFor("the node has closed the session", () => session.destroyed || session.closed || undefined);
     }),
   60_000,
 );

@@ -45,13 +45,13 @@ describe("a mesh of two", { timeout: TIMEOUT_MS }, () => {
     for (const id of ["n3", "n4", "n5"]) await mesh.startNode(id);
     const acknowledged = await load;
 
-    await waitFor("three vote and two do not", async () => {
+    await waitFor("there are three voters and two learners", async () => {
       const { members: all } = await mesh.http.cluster();
       return all.length === 5 && all.filter(({ voter }) => voter).length === 3;
     });
     const items = Array.from({ length: 200 }, () => ({ type: "sleep", data: { ms: 50 } }));
     await mesh.http.expectOk("POST", "/tasks/batch", items);
-    await waitFor("all five have completed some", async () => {
+    await waitFor("each of the five workers has completed a task", async () => {
       const workers = await mesh.http.workers();
       return workers.length === 5 && workers.every(({ completed }) => completed > 0);
     });
@@ -122,7 +122,7 @@ describe("a node that returns at another address", { timeout: TIMEOUT_MS }, () =
 
     const { address } = await mesh.startNode(moved, {}, { portOf: "n6" });
 
-    const found = await waitFor("the membership has its new address", async () => {
+    const found = await waitFor("the membership has the node's new address", async () => {
       const { members: all } = await mesh.http.cluster();
       const one = all.find(({ id }) => id === moved);
       return one?.address === address && one;

@@ -29,7 +29,7 @@ async function cutOff(message: Partial<RaftMessage>): Promise<ServiceError> {
     messages: [{ ...envelope, ...message }],
   };
   stream.write(request);
-  const found = await waitFor("it is cut off", () => error);
+  const found = await waitFor("the node has closed the stream with an error", () => error);
   client.close();
   return found;
 }
@@ -38,14 +38,14 @@ describe("a peer that sends invalid messages", () => {
   const place = { prevLogIndex: 0, prevLogTerm: 0, leaderCommit: 0 };
   const nothing = { term: 0, kind: 0, data: Buffer.alloc(0) };
   test.each<[string, Partial<RaftMessage>, string]>([
-    ["a message of no kind", {}, "no known kind"],
+    ["a message without a kind", {}, "no known kind"],
     [
-      "a term past all counting",
+      "an implausibly large term",
       { term: 2 ** 52, kind: { $case: "timeoutNow", value: {} } },
       "term",
     ],
     [
-      "a configuration that is none",
+      "a malformed membership entry",
       {
         term: 1_000,
         kind: {
@@ -56,7 +56,7 @@ describe("a peer that sends invalid messages", () => {
       "membership entry",
     ],
     [
-      "more entries than there is memory for",
+      "more entries than fit in memory",
       {
         kind: {
           $case: "appendRequest",

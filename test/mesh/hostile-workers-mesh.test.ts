@@ -29,15 +29,15 @@ const isWelcome = (worker: RawWorker) => (): boolean =>
 
 describe("a worker that violates the protocol", () => {
   test.each([
-    ["no session", { session: "" }, "hello.session"],
+    ["an empty session", { session: "" }, "hello.session"],
     ["no types", { types: [] }, "hello.types"],
-    ["more slots than anybody has", { slots: 1_000_000 }, "hello.slots"],
-    ["a name that is a command of a terminal", { name: "\u001b[2J" }, "hello.name"],
+    ["too many slots", { slots: 1_000_000 }, "hello.slots"],
+    ["a name with a terminal escape sequence", { name: "\u001b[2J" }, "hello.name"],
   ])("is rejected for %s, with the field's name", async (_, hello, field) => {
     const worker = raw();
     worker.hello({ types: ["any"], ...hello });
 
-    await waitFor("it is refused", () => worker.ended !== undefined);
+    await waitFor("the worker is rejected", () => worker.ended !== undefined);
     expect(worker.ended).toMatchObject({ code: status.INVALID_ARGUMENT });
     expect(worker.ended?.details).toContain(field);
   });
@@ -46,14 +46,14 @@ describe("a worker that violates the protocol", () => {
     const worker = raw();
     worker.live();
 
-    await waitFor("it is refused", () => worker.ended !== undefined);
+    await waitFor("the worker is rejected", () => worker.ended !== undefined);
     expect(worker.ended).toMatchObject({ code: status.INVALID_ARGUMENT });
   });
 
   test("fails its task with a readable error if the result is not valid JSON", async () => {
     const worker = raw((task, self) => self.report(task, { $case: "result", value: '{"half": ' }));
     worker.hello({ types: ["garbled"] });
-    await waitFor("it is welcome", isWelcome(worker));
+    await waitFor("the worker has received its welcome", isWelcome(worker));
     worker.live();
 
     const { id } = await mesh.http.submit({ type: "garbled" });
@@ -66,12 +66,12 @@ describe("a worker that violates the protocol", () => {
     const given: TaskToRun[] = [];
     const liar = raw((task) => void given.push(task));
     liar.hello({ types: ["slow"], slots: 1_024 });
-    await waitFor("it is welcome", isWelcome(liar));
+    await waitFor("the worker has received its welcome", isWelcome(liar));
     liar.live();
     const tasks = await Promise.all(
       Array.from({ length: 50 }, () => mesh.http.submit({ type: "slow" })),
     );
-    await waitFor("it has them all", () => given.length === tasks.length);
+    await waitFor("the worker has received every task", () => given.length === tasks.length);
 
     const handlers = { slow: () => "done" };
     const honest = createWorker({ nodes: mesh.addressOf("n2"), handlers, stopOnSignals: false });
@@ -88,12 +88,12 @@ describe("a worker that violates the protocol", () => {
     const honest = createWorker({ nodes: mesh.addressOf("n2"), handlers, stopOnSignals: false });
     await honest.start();
     const { id } = await mesh.http.submit({ type: "precious" });
-    await waitFor("it runs", async () => (await mesh.http.task(id)).startedAt !== null);
+    await waitFor("the task has started", async () => (await mesh.http.task(id)).startedAt !== null);
     const fence = (await mesh.http.task(id)).fence ?? 0;
 
     const forger = raw((task, self) => self.report(task, { $case: "result", value: "1" }));
     forger.hello({ types: ["forged"] });
-    await waitFor("it is welcome", isWelcome(forger));
+    await waitFor("the worker has received its welcome", isWelcome(forger));
     forger.live();
     forger.report({ taskId: id, fence }, { $case: "result", value: '"forged"' });
     // This task's result follows the forged one on the same stream.

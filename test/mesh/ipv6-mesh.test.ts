@@ -26,11 +26,11 @@ describe.skipIf(!hasLoopback)("a mesh on ::1 (needs IPv6 on the loopback interfa
     });
     try {
       const http = new MeshHttp(`http://${joinHostPort(gateway.host, gateway.port)}`);
-      await waitFor("the gateway knows the mesh", async () => {
+      await waitFor("the gateway reports a healthy mesh", async () => {
         return (await http.call<{ status: string }>("GET", "/health")).body.status === "healthy";
       });
       const { id } = await http.submit({ type: "hold", data: { ms: 0 } });
-      await waitFor("it completed", async () => (await http.task(id)).status === "completed");
+      await waitFor("the task has completed", async () => (await http.task(id)).status === "completed");
 
       const { members } = await http.expectOk<{ members: { address: string }[] }>(
         "GET",

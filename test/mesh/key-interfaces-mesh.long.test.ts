@@ -62,7 +62,7 @@ test.each<[string, unknown]>([
   ["perKey.rate.perMs", { rate: { count: 1, perMs: 0.5 } }],
   ["perKey.ordered", { ordered: "yes" }],
   ["perKey.order", { order: true }],
-])("names %s for the rule %j", async (field, perKey) => {
+])("rejects the field %s of the rule %j", async (field, perKey) => {
   expect(await mesh.http.call("PUT", "/queues/bad", { perKey })).toMatchObject({
     status: 422,
     body: { field },

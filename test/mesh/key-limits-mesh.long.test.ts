@@ -31,7 +31,7 @@ async function fill(queue: string, perKey: object, count: number, ms: number): P
 async function killLeader(): Promise<void> {
   const leader = await mesh.leader();
   mesh.kill(leader);
-  await waitFor("another node leads", () => (mesh.leaderNow() ?? leader) !== leader);
+  await waitFor("another node is the leader", () => (mesh.leaderNow() ?? leader) !== leader);
   await mesh.restart(leader);
   await mesh.whole(3);
 }
@@ -48,7 +48,7 @@ function tasksWhen(queue: string, status: string, count: number): Promise<TaskVi
 }
 
 function hasReason(id: string, code: string): Promise<unknown> {
-  return waitFor(`why reports ${code}`, async () => {
+  return waitFor(`/why reports ${code}`, async () => {
     const { body } = await mesh.http.call<{ reasons?: { code: string }[] }>(
       "GET",
       `/tasks/${id}/why`,

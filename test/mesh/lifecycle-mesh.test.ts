@@ -18,7 +18,7 @@ const post = (more: Readonly<Record<string, unknown>>) =>
 const runs = (id: string) => mesh.journal.of(id, "started").length;
 const held = async (more: Readonly<Record<string, unknown>> = {}): Promise<TaskView> => {
   const task = await submit({ type: "hold", data: { ms: 60_000 }, ...more });
-  await waitFor("it runs", () => runs(task.id) > 0);
+  await waitFor("the task has started", () => runs(task.id) > 0);
   return task;
 };
 const cancel = (id: string) => mesh.http.expectOk<TaskView>("DELETE", `/tasks/${id}`);
@@ -35,7 +35,7 @@ describe("a deadline", () => {
       error: { name: "DeadlineExceeded", message: "deadline exceeded" },
       history: [{ outcome: "timed_out" }],
     });
-    await waitFor("the handler was told", () => mesh.journal.of(id, "aborted").length === 1);
+    await waitFor("the handler has been aborted", () => mesh.journal.of(id, "aborted").length === 1);
     expect(mesh.journal.of(id, "aborted")).toMatchObject([{ reason: "deadline-exceeded" }]);
     const letters = await mesh.http.expectOk<{ deadLetters: unknown[] }>(
       "GET",
@@ -66,7 +66,7 @@ describe("a deadline", () => {
     const leader = await mesh.leader();
 
     await mesh.http.expectOk("POST", "/cluster/transfer", {});
-    await waitFor("another leads", async () => (await mesh.leader()) !== leader);
+    await waitFor("another node is the leader", async () => (await mesh.leader()) !== leader);
 
     expect(await mesh.http.ended(id)).toMatchObject({ status: "dead" });
   });
@@ -115,7 +115,7 @@ describe("a unique key", () => {
     expect(answers.filter(({ created }) => created)).toHaveLength(1);
     expect(await mesh.http.tasksOf("at-once")).toHaveLength(1);
     const [id = ""] = ids;
-    await waitFor("it runs", () => runs(id) === 1);
+    await waitFor("the task has started", () => runs(id) === 1);
     await cancel(id);
   });
 
@@ -145,7 +145,7 @@ describe("a task with dependencies", () => {
     const { id, status } = await submit({ after: [a.id, b.id] });
 
     await mesh.http.ended(b.id);
-    await waitFor("it waits for one alone", async () => {
+    await waitFor("the task waits for only one dependency", async () => {
       const { waitsFor } = await mesh.http.task(id);
       return waitsFor.length === 1 && waitsFor[0] === a.id;
     });
@@ -192,7 +192,7 @@ describe("a task with dependencies", () => {
     expect(runs(chain.id) + runs(behind.id)).toBe(0);
   });
 
-  test("fans out to thousands, with a bounded number per entry", async () => {
+  test("fans out to thousands, with a limited number per entry", async () => {
     const root = await held();
     const items = Array.from({ length: 1_500 }, (_, at) => ({
       // The key makes it safe to resend the batch if a busy machine times out.
@@ -202,11 +202,11 @@ describe("a task with dependencies", () => {
       after: [root.id],
       onDependencyFailure: "run",
     }));
-    await waitFor("they are taken", () => mesh.http.expectOk("POST", "/tasks/batch", items));
+    await waitFor("the batch is accepted", () => mesh.http.expectOk("POST", "/tasks/batch", items));
 
     await cancel(root.id);
 
-    await waitFor("all have run", async () => {
+    await waitFor("all dependents have completed", async () => {
       return (await mesh.http.tasksOf("fan", "completed")).length === items.length;
     });
   }, 60_000);
@@ -218,13 +218,13 @@ describe("progress", () => {
     const { id } = await submit({ type: "progressing", data, timeoutMs: 1_500, maxAttempts: 2 });
     const shown = (percent: number) =>
       waitFor(
-        `it stands at ${percent}`,
+        `the progress is ${percent}`,
         async () => (await mesh.http.task(id)).progress === percent,
       );
 
     await shown(10);
     await shown(42);
-    await waitFor("it runs again", () => runs(id) === 2);
+    await waitFor("the second attempt has started", () => runs(id) === 2);
     await shown(42);
 
     const ended = await mesh.http.ended(id);
@@ -235,12 +235,12 @@ describe("progress", () => {
 describe("a submission is rejected with 422", () => {
   test.each([
     ["an unknown task in after", { after: [ulid()] }, "after"],
-    ["what is no id in after", { after: ["x"] }, "after.0"],
-    ["too many in after", { after: Array<string>(10_001).fill(ulid()) }, "after"],
+    ["an invalid ID in after", { after: ["x"] }, "after.0"],
+    ["too many IDs in after", { after: Array<string>(10_001).fill(ulid()) }, "after"],
     ["a policy without after", { onDependencyFailure: "run" }, "onDependencyFailure"],
     ["an unknown policy", { after: [ulid()], onDependencyFailure: "hope" }, "onDependencyFailure"],
-    ["a deadline before its time", { delayMs: 500, deadlineMs: 500 }, "deadlineMs"],
-    ["no time at all", { deadlineMs: 0 }, "deadlineMs"],
+    ["a deadline that is not after its start time", { delayMs: 500, deadlineMs: 500 }, "deadlineMs"],
+    ["a deadline of zero", { deadlineMs: 0 }, "deadlineMs"],
     ["a long unique key", { uniqueKey: "k".repeat(257) }, "uniqueKey"],
   ])("if it has %s, naming the field", async (_, more, field) => {
     const { status, body } = await post(more);

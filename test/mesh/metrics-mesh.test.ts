@@ -59,17 +59,17 @@ async function run(count: number): Promise<void> {
 describe("the metrics of a mesh", () => {
   test("count each task once across a leader change", async () => {
     await run(20);
-    await waitFor("20 are counted", async () => {
+    await waitFor("20 completed tasks are counted", async () => {
       return (await sumOverNodes("taskmesh_tasks_completed_total")) === 20;
     });
     const old = await mesh.leader();
     await mesh.http.expectOk("POST", "/cluster/transfer", {});
-    await waitFor("another one leads", () => {
+    await waitFor("another node is the leader", () => {
       const leader = mesh.leaderNow();
       return leader !== undefined && leader !== old;
     });
     await run(10);
-    await waitFor("30 are counted", async () => {
+    await waitFor("30 completed tasks are counted", async () => {
       return (await sumOverNodes("taskmesh_tasks_completed_total")) === 30;
     });
 
@@ -120,7 +120,7 @@ describe("the metrics of a mesh", () => {
         ...new Set(buckets.map(({ labels }) => Number(labels["le"]?.replace("+Inf", "Infinity")))),
       ];
     };
-    await waitFor("a peer has answered", async () => {
+    await waitFor("a peer round trip has been measured", async () => {
       return (await sumOverNodes("taskmesh_peer_round_trip_seconds")) > 0;
     });
 
@@ -181,7 +181,7 @@ describe("the metrics of a mesh", () => {
     const ended = once(prometheus, "exit");
     try {
       const query = encodeURIComponent('count by (job) (up{job=~"taskmesh.*"} == 1)');
-      const up = await waitFor("all are scraped", async () => {
+      const up = await waitFor("every node and the gateway have been scraped", async () => {
         const answer = await fetch(`http://127.0.0.1:${port}/api/v1/query?query=${query}`);
         const { data } = (await answer.json()) as {
           readonly data: {

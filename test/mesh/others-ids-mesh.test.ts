@@ -38,16 +38,16 @@ test.each(["n1", "n2"])(
     const given: TaskToRun[] = [];
     const honest = worker("n1", all, given);
     honest.hello({ session, types: [type] });
-    await waitFor("it is welcome", () => honest.heard.length > 0);
+    await waitFor("the worker has received its welcome", () => honest.heard.length > 0);
     honest.live();
     const { id } = await mesh.http.submit({ type, queue: "reports", data: "secret" });
-    await waitFor("it runs", () => given.length === 1);
-    await waitFor("every node knows", async () => (await mesh.http.task(id)).status === "running");
+    await waitFor("the worker has received the task", () => given.length === 1);
+    await waitFor("the task is reported as running", async () => (await mesh.http.task(id)).status === "running");
 
     const stolen: TaskToRun[] = [];
     const thief = worker(node, mail, stolen);
     thief.hello({ session, types: [type], attachment: 9 });
-    await waitFor("it is refused", () => thief.ended !== undefined);
+    await waitFor("the second worker is rejected", () => thief.ended !== undefined);
 
     expect(thief.ended?.details).toContain("start a new session");
     expect(stolen).toEqual([]);
@@ -115,9 +115,9 @@ test("a parent in another queue is treated as nonexistent", async () => {
 });
 
 test.each<[string, Partial<SubmitTaskRequest>]>([
-  ["as it should be", {}],
-  ["with another field at fault", { type: "" }],
-  ["of a type that there is not", { type: "none such" }],
+  ["with valid fields", {}],
+  ["with another invalid field", { type: "" }],
+  ["of an unknown type", { type: "none such" }],
 ])(
   "a submission %s that depends on a task in another queue sees it as nonexistent",
   async (_what, fields) => {

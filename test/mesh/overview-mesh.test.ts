@@ -63,7 +63,7 @@ describe("the overview", { timeout: 90_000 }, () => {
     expect(elected.text).toBe(
       `${nodeId ?? ""} won term ${won ?? 0} with 2 of 3 votes and is the leader`,
     );
-    // It may repeat its request before it wins.
+    // The candidate may repeat its request before it wins.
     const kinds = new Set(own.map(({ kind }) => kind).filter((kind) => kind !== "vote"));
     expect([...kinds].slice(0, 3)).toEqual(["pre-vote", "campaign", "leader"]);
     expect(new Set(cuts.map(({ facts }) => [facts["from"], facts["to"]].sort().join()))).toEqual(

@@ -71,11 +71,11 @@ async function busyWorker(queue: string) {
   onTestFinished(() => worker.close());
   worker.hello({ name: queue, types: [queue], longLeaseMs: 3_600_000 });
   const welcome = await waitFor(
-    "a welcome",
+    "the worker has received its welcome",
     () => worker.heard.find((one) => one.$case === "welcome")?.value,
   );
   worker.live();
-  await waitFor("a lease", () => worker.heard.some(({ $case }) => $case === "lease"));
+  await waitFor("the worker has received a lease", () => worker.heard.some(({ $case }) => $case === "lease"));
   const { id } = await mesh.http.submit({ type: queue, queue });
   await waitFor("the task runs", async () => (await mesh.http.task(id)).status === "running");
   return { ...welcome, worker, task: () => mesh.http.task(id) };

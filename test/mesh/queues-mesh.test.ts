@@ -35,7 +35,7 @@ async function submit(queue: string, count: number, task: object): Promise<void>
 
 const allEnded = (queue: string, count: number) =>
   waitFor(
-    `${count} tasks of ${queue} have ended`,
+    `${count} tasks of ${queue} have completed`,
     async () => (await get(queue)).counts?.["completed"] === count,
     60_000,
   );
@@ -56,7 +56,7 @@ function mostAtATime(tasks: readonly TaskView[]): number {
 async function killLeader(): Promise<void> {
   const leader = await mesh.leader();
   mesh.kill(leader);
-  await waitFor("another leads", () => {
+  await waitFor("another node is the leader", () => {
     const now = mesh.leaderNow();
     return now !== undefined && now !== leader;
   });
@@ -97,7 +97,7 @@ describe("named queues", { timeout: 120_000 }, () => {
     const task = { type: "sleep", data: { ms: 40 } };
     await submit("three", 60, task);
     await waitFor(
-      "some have run",
+      "at least ten tasks have completed",
       async () => ((await get("three")).counts?.["completed"] ?? 0) > 9,
     );
     await killLeader();
@@ -142,7 +142,7 @@ describe("named queues", { timeout: 120_000 }, () => {
     await submit("listed-b", 3, { type: "process" });
     await submit("listed-b", 2, { type: "process", delayMs: 3_600_000 });
     await submit("listed-b", 1, { type: "fail", maxAttempts: 1 });
-    await waitFor("they have ended", async () => {
+    await waitFor("three tasks have completed and one is dead", async () => {
       const { counts } = await get("listed-b");
       return counts?.["completed"] === 3 && counts["dead"] === 1;
     });
@@ -179,8 +179,8 @@ describe("named queues", { timeout: 120_000 }, () => {
 
   test.each([
     ["unknown field", { colour: 1 }, "colour"],
-    ["no tasks at a time", { concurrency: 0 }, "concurrency"],
-    ["a rate without time", { rate: { count: 1 } }, "rate.perMs"],
+    ["zero concurrency", { concurrency: 0 }, "concurrency"],
+    ["a rate without a period", { rate: { count: 1 } }, "rate.perMs"],
     ["weight", { weight: 1_001 }, "weight"],
   ])("reject an invalid setting and name the field: %s", async (_what, body, field) => {
     const answer = await put("refused", body);

@@ -24,7 +24,7 @@ async function ask(call: string, path: string, body?: unknown): Promise<SeenResp
   if (body !== undefined) headers["content-type"] = "application/json";
   // The key makes retries safe. A batch carries its keys in its items.
   if (call !== "POST /tasks/batch") headers["idempotency-key"] = randomUUID();
-  return waitFor(`an answer to ${call}`, async () => {
+  return waitFor(`${call} returns a status other than 503`, async () => {
     const response = await fetch(mesh.http.url + path, {
       method,
       headers,

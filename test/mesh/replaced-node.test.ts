@@ -24,7 +24,7 @@ async function replace(id: string): Promise<string> {
   await mkdir(path.join(aside, "nodes"), { recursive: true });
   await rename(path.join(dataDir, "nodes", id), path.join(aside, "nodes", id));
   await mesh.startNode(id);
-  await waitFor(`${id} votes again`, async () => {
+  await waitFor(`${id} is a voter again`, async () => {
     const { members } = await mesh.http.cluster();
     return members.filter(({ voter }) => voter).length === 3;
   });

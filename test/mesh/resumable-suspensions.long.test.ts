@@ -129,7 +129,7 @@ test("a woken task goes elsewhere if its worker stays busy, unless it was cancel
   expect(await mesh.contradictions()).toEqual([]);
 });
 
-test("a resumable task is replayed if its worker goes away, also together with the leader", async () => {
+test("a resumable task is replayed if its worker disconnects, even if the leader fails too", async () => {
   const first = await attach("lost");
   const run = await start("lost");
   await suspend(run);

@@ -87,7 +87,7 @@ describe("an interval", { timeout: 90_000 }, () => {
 
     expect(last).toMatchObject({ cron: null, fired: 16, remaining: 0, nextAt: null });
     expect(await put("app:limited", definition)).toMatchObject({ finished: true, fired: 16 });
-    const tasks = await waitFor("the tasks", async () => {
+    const tasks = await waitFor("all 16 tasks are listed", async () => {
       const page = await ok<{ tasks: TaskJson[] }>("GET", "/tasks?queue=limited");
       return page.tasks.length >= 16 && page.tasks;
     });
@@ -300,7 +300,7 @@ describe("sync", { timeout: 60_000 }, () => {
     expect((await client.schedules.sync("many", {})).deleted).toHaveLength(1_000);
   });
 
-  test("in the SDK names the schedule at fault, and rejects a Map", async () => {
+  test("in the SDK names the invalid schedule, and rejects a Map", async () => {
     await expect(
       client.schedules.sync("sdk", { a: { ...yearly, limit: 1.5 } }),
     ).rejects.toMatchObject({ field: "schedules.a.limit" });

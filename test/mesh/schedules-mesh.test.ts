@@ -77,7 +77,7 @@ describe("schedules", { timeout: 60_000 }, () => {
     const expectMoreSkips = async (tasks: number): Promise<ScheduleView> => {
       const { skipped } = await get("unique");
       const now = await waitFor(
-        "two more skips",
+        "two more occurrences are skipped",
         async () => {
           const schedule = await get("unique");
           return schedule.skipped >= skipped + 2 && schedule;
@@ -96,7 +96,7 @@ describe("schedules", { timeout: 60_000 }, () => {
     const leader = await mesh.leader();
     await mesh.stopRedis();
     const { nextAt } = await get("unique");
-    await waitFor("an occurrence", async () => (await get("unique")).nextAt !== nextAt, 30_000);
+    await waitFor("the next occurrence has fired", async () => (await get("unique")).nextAt !== nextAt, 30_000);
     await mesh.stopNode(leader);
     await mesh.startNode(leader);
     await mesh.startRedis();
@@ -104,7 +104,7 @@ describe("schedules", { timeout: 60_000 }, () => {
     expect(await expectMoreSkips(1)).toMatchObject({ lastTaskId, lastTaskAt });
 
     for (const { raft } of mesh.nodes.values()) {
-      await waitFor("a snapshot", async () => {
+      await waitFor("the node has taken a snapshot", async () => {
         await raft.takeSnapshot();
         return raft.snapshotIndex > 0;
       });
@@ -117,7 +117,7 @@ describe("schedules", { timeout: 60_000 }, () => {
 
     await mesh.http.expectOk("DELETE", `/tasks/${first.id}`);
     await waitFor(
-      "a new task",
+      "the schedule has submitted a new task",
       async () => (await get("unique")).lastTaskId !== lastTaskId,
       30_000,
     );
@@ -128,7 +128,7 @@ describe("schedules", { timeout: 60_000 }, () => {
     expect(last.fired - last.skipped).toBe(2);
   }, 240_000);
 
-  test("keep an operator's pause until it is ended explicitly", async () => {
+  test("keep an operator's pause until it is lifted explicitly", async () => {
     const definition = every("@yearly", "q");
     const paused = { paused: true, pausedByOperator: true, nextAt: null };
     const running = {
@@ -155,7 +155,7 @@ describe("schedules", { timeout: 60_000 }, () => {
     await remove("held");
   });
 
-  test("end a definition's pause when a put omits paused, unless an operator paused too", async () => {
+  test("lift a definition's pause when a put omits paused, unless an operator paused too", async () => {
     const definition = every("@yearly", "q");
     await put("defined", { ...definition, paused: true });
     expect((await put("defined", definition)).body.paused).toBe(false);
@@ -171,7 +171,7 @@ describe("schedules", { timeout: 60_000 }, () => {
 
   test("count every task up to a pause, and submit again when resumed", async () => {
     await put("stopping", every("* * * * * *", "stopping"));
-    await waitFor("an occurrence", async () => (await get("stopping")).fired > 0, 30_000);
+    await waitFor("an occurrence has fired", async () => (await get("stopping")).fired > 0, 30_000);
     const { body: paused } = await act("stopping", "pause");
     expect(await mesh.http.tasksOf("stopping")).toHaveLength(paused.fired);
 

@@ -17,7 +17,7 @@ describe("a mesh with one slot", () => {
 
   test("runs tasks by priority, and in FIFO order within a priority", async () => {
     const blocker = await mesh.http.submit({ type: "hold", data: { ms: 60_000 } });
-    await waitFor("the slot is taken", () => mesh.journal.of(blocker.id, "started").length === 1);
+    await waitFor("the blocking task has started", () => mesh.journal.of(blocker.id, "started").length === 1);
     const priorities = ["normal", "low", "high", "normal", 9, "low", "high", 0, "normal"] as const;
     const names = new Map<string, string>();
     for (const [at, priority] of priorities.entries()) {
@@ -54,7 +54,7 @@ describe("a mesh of three nodes", () => {
     // Every node has free slots for each wave, so estimated node speed has no effect.
     for (let wave = 1; wave <= 10; wave += 1) {
       await mesh.http.expectOk<BatchView>("POST", "/tasks/batch", items);
-      completed = await waitFor("all are completed", async () => {
+      completed = await waitFor("all tasks of the wave have completed", async () => {
         const tasks = await mesh.http.tasksOf("default", "completed");
         return tasks.length === wave * items.length && tasks;
       });
@@ -75,7 +75,7 @@ describe("a mesh of three nodes", () => {
     };
     const submitWave = async (nth: number) => {
       await mesh.http.expectOk<BatchView>("POST", "/tasks/batch", wave);
-      await waitFor("the wave has ended", async () => {
+      await waitFor("all tasks of the wave have completed", async () => {
         const tasks = await mesh.http.tasksOf("uneven", "completed");
         return tasks.length === nth * wave.length;
       });

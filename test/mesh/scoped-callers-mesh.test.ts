@@ -213,7 +213,7 @@ describe("a token scoped to the mail queue", () => {
     const url = `${mesh.http.url}/events?only=task`;
     const headers = { authorization: `Bearer ${token}` };
     // Nodes and the gateway reload tokens every few seconds.
-    const answer = await waitFor("the token is known", async () => {
+    const answer = await waitFor("the gateway accepts the new token", async () => {
       const response = await fetch(url, { headers });
       if (response.ok) return response;
       await response.body?.cancel();
@@ -227,7 +227,7 @@ describe("a token scoped to the mail queue", () => {
       await mesh.http.ended((await mesh.http.submit({ type: "process", queue })).id);
     }
 
-    await waitFor("he is told", () => text.includes('"queue":"mail","status":"completed"'));
+    await waitFor("the mail task's completion event has arrived", () => text.includes('"queue":"mail","status":"completed"'));
     expect(text).not.toContain("reports");
     tokens.drop("watcher");
     await ended;

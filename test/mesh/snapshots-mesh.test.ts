@@ -67,7 +67,7 @@ function ends(ids: ReadonlySet<string>): Map<string, number> {
 
 async function allEndedOnce(ids: ReadonlySet<string>): Promise<void> {
   await waitFor(
-    "every one is done",
+    "every task's handler has completed",
     () => {
       const done = ends(ids).size;
       if (done < ids.size) throw new Error(`${done} of ${ids.size}`);
@@ -103,7 +103,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     await mesh.redis.loseAll();
 
     const half = ends(ids).size + (ids.size - ends(ids).size) / 3;
-    await waitFor("work goes on", () => ends(ids).size > half, WAIT_LIMIT_MS);
+    await waitFor("more tasks have completed since Redis lost its data", () => ends(ids).size > half, WAIT_LIMIT_MS);
     await mesh.redis.loseAll();
     await allEndedOnce(ids);
   });
@@ -133,13 +133,13 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     await mesh.startNode(follower);
     await mesh.startNode("n4");
     await compacted(follower, "n4");
-    await waitFor("both run tasks", async () => {
+    await waitFor("the follower and the new node have completed tasks", async () => {
       const workers = await mesh.http.workers();
       return [follower, "n4"].every(
         (one) => (workers.find(({ id }) => id === one)?.completed ?? 0) > 0,
       );
     });
-    await waitFor("it leads", async () => {
+    await waitFor("the follower is the leader", async () => {
       await mesh.http.call("POST", "/cluster/transfer", { to: follower });
       return (await mesh.leader()) === follower;
     });
@@ -194,7 +194,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
           .toBeLessThan(1_500_000);
       }
     }
-    await waitFor("all are done", async () => {
+    await waitFor("no task is pending or running", async () => {
       const { pending, running } = await mesh.http.counts();
       return pending + running === 0;
     });

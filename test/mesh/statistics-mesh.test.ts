@@ -41,7 +41,7 @@ test("statistics survive a leader failure, and a restarted node rebuilds them fr
   const items = Array.from({ length: TASKS }, () => ({ type: "process", queue: "mail" }));
   await mesh.http.expectOk("POST", "/tasks/batch", items);
   await waitFor(
-    "the step in which they ended is told, and one in whose middle every node was there",
+    "the statistics show every task completed and a sample with none pending",
     async () => {
       const statistics = await fromGateway();
       return completed(statistics) === TASKS && statistics.queues["mail"]?.pending.at(-1) === 0;
@@ -67,7 +67,7 @@ test("statistics survive a leader failure, and a restarted node rebuilds them fr
   expect(completed(after)).toBe(TASKS);
   expect(after.queues["mail"]?.pending.at(-1)).toBe(0);
   await waitFor(
-    "the node that was away tells it, too",
+    "the restarted node reports the same count",
     async () => {
       const { all } = await fromNode(leader);
       return all?.completed.reduce((sum, count) => sum + (count || 0), 0) === TASKS;

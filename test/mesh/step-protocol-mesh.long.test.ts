@@ -82,7 +82,7 @@ type Send<T> = (metadata: Metadata, done: (error: Error | null, response: T) => 
 async function call<T>(token: string, send: Send<T>): Promise<T> {
   const metadata = new Metadata();
   metadata.set("authorization", `Bearer ${token}`);
-  const [error, response] = await waitFor("a final response", async () => {
+  const [error, response] = await waitFor("the call succeeds or fails permanently", async () => {
     const result = await new Promise<[Error | null, T]>((resolve) =>
       send(metadata, (...all) => resolve(all)),
     );
@@ -213,7 +213,7 @@ test("sleeps, timeouts and snoozes resume a task, and are traced without errors"
     ),
   );
   const charge = receiver.of(traceId).find(({ name }) => name === "step charge");
-  const attempt = await waitFor("its attempt is traced", () =>
+  const attempt = await waitFor("the step's attempt is traced", () =>
     receiver.of(traceId).find(({ spanId }) => spanId === charge?.parentSpanId),
   );
   expect(attempt.attributes).toMatchObject({ "taskmesh.attempt.outcome": "suspended" });

@@ -33,7 +33,7 @@ describe("a handler's log", () => {
     });
     expect(await mesh.http.ended(id)).toMatchObject({ status: "completed", attempts: 2 });
 
-    await waitFor("all is written", async () => (await logOf(id)).lines.length === 4);
+    await waitFor("all four log lines are stored", async () => (await logOf(id)).lines.length === 4);
     const { lines } = await logOf(id);
     expect(lines.map(({ attempt, level, message }) => [attempt, level, message])).toEqual([
       [1, "info", "begins"],
@@ -43,7 +43,7 @@ describe("a handler's log", () => {
     ]);
     expect(lines[0]).toMatchObject({ fields: { attempt: 1 } });
     expect(lines[1]).toMatchObject({ fields: null });
-    await waitFor("the last progress", async () => (await mesh.http.task(id)).progress === 99);
+    await waitFor("the latest progress is stored", async () => (await mesh.http.task(id)).progress === 99);
 
     const page = await logOf(id, "?attempt=2&limit=1");
     expect(page.lines.map(({ message }) => message)).toEqual(["begins"]);

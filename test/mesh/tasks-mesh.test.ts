@@ -14,8 +14,8 @@ afterAll(() => mesh.close(), 60_000);
 /** Starts a task whose handler runs until it is aborted. */
 async function heldTask(more: Readonly<Record<string, unknown>> = {}): Promise<TaskView> {
   const { id } = await mesh.http.submit({ type: "hold", data: { ms: 60_000 }, ...more });
-  await waitFor("it runs", () => mesh.journal.of(id, "started").length > 0);
-  return waitFor("the record shows it", async () => {
+  await waitFor("the handler has started", () => mesh.journal.of(id, "started").length > 0);
+  return waitFor("the task is reported as running", async () => {
     const task = await mesh.http.task(id);
     return task.status === "running" && task;
   });
@@ -66,7 +66,7 @@ describe("a submission", () => {
   test.each([
     ["malformed JSON", "/tasks", "{", 400, "malformed_json"],
     ["an unknown field", "/tasks", { type: "process", colour: "red" }, 422, "invalid_field"],
-    ["a priority out of bounds", "/tasks", { type: "process", priority: 99 }, 422, "invalid_field"],
+    ["a priority out of range", "/tasks", { type: "process", priority: 99 }, 422, "invalid_field"],
     ["no type", "/tasks", { data: 1 }, 422, "invalid_field"],
     ["a type that no node handles", "/tasks", { type: "absent" }, 422, "unknown_type"],
     [
@@ -84,7 +84,7 @@ describe("a submission", () => {
       "too_many_items",
     ],
   ])("with %s is rejected and stores nothing", async (_what, path, body, status, code) => {
-    const before = await waitFor("nothing is at work", async () => {
+    const before = await waitFor("no task is pending or running", async () => {
       const counts = await mesh.http.counts();
       return counts.pending + counts.running === 0 && counts;
     });
@@ -121,7 +121,7 @@ describe("a cancellation", () => {
 
     await mesh.http.expectOk("DELETE", `/tasks/${id}`);
 
-    const aborted = await waitFor("it is told", () => mesh.journal.of(id, "aborted")[0]);
+    const aborted = await waitFor("the handler has been aborted", () => mesh.journal.of(id, "aborted")[0]);
     expect(aborted.reason).toBe("cancelled");
     const task = await mesh.http.ended(id);
     expect(task).toMatchObject({ status: "cancelled", workerId });
@@ -214,7 +214,7 @@ describe("a node that stops", () => {
       await mesh.stopNode(stopped);
 
       for (const { id } of its) {
-        const task = await waitFor("another node runs it", async () => {
+        const task = await waitFor("the task is running on another node", async () => {
           const now = await mesh.http.task(id);
           return now.status === "running" && now.workerId !== stopped && now;
         });

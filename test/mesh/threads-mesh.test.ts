@@ -19,7 +19,7 @@ describe("a handler that never yields, in a thread", () => {
     const term = mesh.termOf(leader);
     const burning = await Promise.all([1, 2, 3].map(() => mesh.http.submit({ type: "burn" })));
     for (const { id } of burning) {
-      await waitFor("it runs", () => mesh.journal.of(id, "started").length === 1);
+      await waitFor("the handler has started", () => mesh.journal.of(id, "started").length === 1);
     }
     expect(
       new Set(burning.flatMap(({ id }) => mesh.journal.of(id).map(({ node }) => node))),
@@ -31,7 +31,7 @@ describe("a handler that never yields, in a thread", () => {
     for (const { id } of burning) {
       expect(await mesh.http.task(id)).toMatchObject({ status: "running", attempts: 1 });
       await mesh.http.expectOk("DELETE", `/tasks/${id}`);
-      await waitFor("it was told", () => mesh.journal.of(id, "aborted").length === 1);
+      await waitFor("the handler has been aborted", () => mesh.journal.of(id, "aborted").length === 1);
       expect(mesh.journal.of(id, "aborted")).toMatchObject([{ reason: "cancelled" }]);
     }
     expect(await mesh.leader()).toBe(leader);

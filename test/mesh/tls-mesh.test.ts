@@ -152,13 +152,13 @@ describe("a mesh with TLS", () => {
       const { status: code } = await send(`${mesh.http.url}/queues`);
       return code === 200 && (await Promise.all(calls)).every((answer) => answer === "let in");
     };
-    await waitFor("all trust the new CA", allTrust, RENEWAL_MS);
+    await waitFor("every node and the gateway trust the new CA", allTrust, RENEWAL_MS);
     for (const holder of HOLDERS) await certificates.issue(holder);
     const allShow = async (): Promise<boolean> => {
       const now = await Promise.all(ports.map(shown));
       return now.every((one, at) => one !== before[at]);
     };
-    await waitFor("all show new certificates", allShow, RENEWAL_MS);
+    await waitFor("every node and the gateway present a new certificate", allShow, RENEWAL_MS);
     certificates.dropOldAuthorities();
     // A restarted node connects using only the new certificates.
     const lost = await mesh.follower();

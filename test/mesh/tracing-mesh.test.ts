@@ -47,7 +47,7 @@ async function run(type: string, traceparent?: string): Promise<TaskView> {
 
 /** Waits until the trace has `count` spans with this name, and returns all its spans. */
 function whole(traceId: string, name: string, count = 1): Promise<readonly ReceivedSpan[]> {
-  return waitFor(`the trace has ${count} ${name}`, () => {
+  return waitFor(`the trace has ${count} spans named ${name}`, () => {
     const spans = receiver.of(traceId);
     return spans.filter((span) => span.name === name).length >= count && spans;
   });
@@ -95,7 +95,7 @@ test("Raft and Redis spans carry the term and index, up to the apply of the fini
   const { fence } = await run("charge", traceparent);
   const isEnd = ({ attributes }: ReceivedSpan): boolean =>
     String(attributes["taskmesh.commands"]).includes("finish");
-  const spans = await waitFor("Redis shows the end", () => {
+  const spans = await waitFor("the finish command has its Raft and Redis spans", () => {
     const found = receiver.of(traceId);
     return found.filter(isEnd).length === 3 && found;
   });

@@ -221,7 +221,7 @@ test("tasks of an unknown type wait, and linearizable reads count them by priori
 test("values and notices are encrypted, and stay readable after a key rotation", async () => {
   await write("secrets", { changes: [{ key: "before", value: SECRET }] });
   const key = rotateKey();
-  await waitFor("the new key encrypts", async () => {
+  await waitFor("a value is encrypted with the new key", async () => {
     await write("secrets", { changes: [{ key: "after", value: SECRET }] });
     return hasFileWith(`1.${key}.`, await mesh.redis.saved());
   });

@@ -31,7 +31,7 @@ const verify = (): Promise<Verified> => mesh.http.expectOk("POST", "/cluster/ver
 /** Starts a task that keeps running for the whole test. */
 async function running(): Promise<string> {
   const { id } = await mesh.http.submit({ type: "hold", data: { ms: 60_000 } });
-  await waitFor("it runs", async () => (await mesh.http.task(id)).status === "running");
+  await waitFor("the task is running", async () => (await mesh.http.task(id)).status === "running");
   return id;
 }
 
@@ -42,7 +42,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
     const load = mesh.http.expectOk("POST", "/tasks/batch", items);
     const seen = [await verify()];
     await load;
-    await waitFor("all others are done", async () => {
+    await waitFor("all other tasks have finished", async () => {
       seen.push(await verify());
       const { pending, running: now } = await mesh.http.counts();
       return pending + now === 1;
@@ -52,7 +52,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
     expect(seen.flatMap(({ contradictions }) => contradictions)).toEqual([]);
     expect(seen.some(({ assignments }) => assignments > 0)).toBe(true);
     // A task is acknowledged once it is in the log, and reaches Redis later.
-    await waitFor("it has seen all of them", async () => (await verify()).tasks === 301);
+    await waitFor("the audit counts every task", async () => (await verify()).tasks === 301);
   });
 
   test("finds an unfinished task that vanished from Redis with its index entries, and ignores a finished one", async () => {
@@ -60,7 +60,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
     const { id } = await mesh.http.submit(keyed);
     const ended = await mesh.http.submit({ type: "hold", data: { ms: 0 } });
     await waitFor(
-      "it is done",
+      "the task has completed",
       async () => (await mesh.http.task(ended.id)).status === "completed",
     );
     expect(await verify()).toMatchObject({ contradictions: [] });
@@ -86,7 +86,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
 
   test("finds a wrong count under load, with no false positives", async () => {
     const { id } = await mesh.http.submit({ type: "hold", data: { ms: 0 }, queue: "quiet" });
-    await waitFor("it is done", async () => (await mesh.http.task(id)).status === "completed");
+    await waitFor("the task has completed", async () => (await mesh.http.task(id)).status === "completed");
     await redis.zincrby(keys.counts("quiet"), 1, String(TaskStatus.COMPLETED));
     const items = Array.from({ length: 300 }, (_, at) => ({ type: "hold", data: { ms: at % 50 } }));
     const load = mesh.http.expectOk("POST", "/tasks/batch", items);

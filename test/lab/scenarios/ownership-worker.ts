@@ -10,7 +10,7 @@ import {
   type World,
 } from "./ownership-world.js";
 
-/** Within the leader's margin. */
+/** The skew stays within the leader's safety margin. */
 const MAX_CLOCK_SKEW = 0.1;
 const MEAN_TASK_US = 600 * US_PER_MS;
 

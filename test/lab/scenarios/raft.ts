@@ -12,7 +12,7 @@ export function raftRun(seed: number, nodes: number): Run {
   };
 }
 
-/** Creates real cores that notify the observer, if any, of which one is running. */
+/** Creates real cores that notify the observer, if any, whenever one of them is called. */
 export function coresFor(observer: Observer | undefined): CoreFactory {
   return (options) => {
     const core = new RaftCore(options);

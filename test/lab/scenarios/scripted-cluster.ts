@@ -75,7 +75,7 @@ export class ScriptedCluster {
     while (this.#events.runNext(until)) afterEachEvent?.();
   }
 
-  /** Runs until the moment that one of the nodes is elected. */
+  /** Runs until one of the nodes is elected. */
   elect(among: readonly SimNode[] = this.nodes): SimNode {
     return this.#runUntil("no leader was elected", () => among.find((node) => node.leads));
   }
@@ -85,7 +85,7 @@ export class ScriptedCluster {
     leader.propose(commands, () => undefined);
   }
 
-  /** Proposes an entry, and runs until the moment that the leader commits it. */
+  /** Proposes an entry, and runs until the leader commits it. */
   commit(leader: SimNode): void {
     this.propose(leader, 1);
     const index = leader.call((core) => core.lastIndex()) ?? Infinity;

@@ -59,12 +59,12 @@ describe("the leader is partitioned during a membership change", () => {
     await mesh.workGoesOn(10);
     mesh.faults.heal();
 
-    await waitFor("three vote, and not the one that leaves", async () => {
+    await waitFor("there are three voters, without the drained node", async () => {
       const now = (await mesh.http.cluster()).members.filter(({ voter }) => voter);
       return now.length === 3 && now.every(({ id }) => id !== leaving);
     });
     await load.stop();
-    // A restart makes it an ordinary node again.
+    // A restart makes the drained node an ordinary member again.
     await mesh.stopNode(leaving);
     await mesh.startNode(leaving);
   });
@@ -73,13 +73,13 @@ describe("the leader is partitioned during a membership change", () => {
 describe("the leader is partitioned while it sends a snapshot", () => {
   const story = meshStories({ nodes: 3, raft: COMPACTING });
 
-  story("and the next one brings the follower up to date", async (mesh) => {
+  story("and the next leader brings the follower up to date", async (mesh) => {
     const leader = await mesh.leader();
     const [away = "", other = ""] = await mesh.followers();
     await mesh.stopNode(away);
     const load = mesh.load({ type: "note", data: { text: "x".repeat(2_000) } });
     await waitFor(
-      "both have let go of what it lacks",
+      "both running nodes have compacted the entries that the follower lacks",
       () => {
         const heads = [leader, other].map((id) => mesh.nodes.get(id)?.raft.snapshotIndex ?? 0);
         return heads.every((index) => index > 200);
@@ -90,7 +90,7 @@ describe("the leader is partitioned while it sends a snapshot", () => {
     mesh.faults.impair(leader, away, { bytesPerSecond: 20_000 });
 
     await mesh.startNode(away);
-    await waitFor("a snapshot is on its way", () => {
+    await waitFor("a snapshot transfer is in progress", () => {
       const peers = mesh.nodes.get(leader)?.raft.status().peers ?? [];
       return peers.some(({ id, snapshotOffset }) => id === away && snapshotOffset !== undefined);
     });

@@ -11,11 +11,11 @@ describe("two halves of four nodes", () => {
     await mesh.workGoesOn(5);
 
     mesh.faults.partition(["n1", "n2"], ["n3", "n4"]);
-    await waitFor("nobody leads", () =>
+    await waitFor("no node claims to be the leader", () =>
       [...mesh.nodes.keys()].every((id) => !mesh.claimsToLead(id)),
     );
     const known = mesh.history.submissions.length;
-    await waitFor("every client has had an answer", () => {
+    await waitFor("every client has received a response", () => {
       return mesh.history.submissions.length >= known + 6;
     });
     // Requests that were in flight may have committed before the split. No later one may be acknowledged.

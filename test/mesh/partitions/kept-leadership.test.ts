@@ -31,7 +31,7 @@ describe("a leader that is cut off only from Redis", () => {
 
     mesh.isolateFromRedis(leader);
     const tasks = await mesh.submitMany(20, { type: "note" });
-    await waitFor("they run all the same", () => {
+    await waitFor("all tasks have started without Redis", () => {
       const starts = mesh.journal.starts();
       return tasks.every(({ id }) => starts.has(id));
     });
@@ -52,7 +52,7 @@ describe("a follower that can reach only Redis", () => {
         .length;
     const load = mesh.load({ type: "hold", data: { ms: 50 } });
     const before = starts();
-    await waitFor("it works", () => starts() > before);
+    await waitFor("the follower has started a task", () => starts() > before);
 
     mesh.faults.isolate(follower, "redis");
     await mesh.countsAsLost(follower);
@@ -62,7 +62,7 @@ describe("a follower that can reach only Redis", () => {
 
     mesh.faults.heal();
     await mesh.whole(3);
-    await waitFor("it works again", () => starts() > atLoss);
+    await waitFor("the follower has started another task", () => starts() > atLoss);
     expect([mesh.leaderNow(), mesh.termOf(leader)]).toEqual([leader, term]);
     await load.stop();
   });
@@ -79,7 +79,7 @@ describe("two groups that are connected through only one node", () => {
       const load = mesh.load();
 
       mesh.faults.partition([leader, companion], beyond);
-      await waitFor("those beyond the bridge miss the leader", () =>
+      await waitFor("the nodes beyond the bridge have lost the leader", () =>
         beyond.every((id) => mesh.nodes.get(id)?.raft.softState.leader === undefined),
       );
       await mesh.workGoesOn(20);

@@ -11,7 +11,7 @@ describe("a leader in the minority", () => {
     const [companion = "", ...majority] = await mesh.followers();
     const minority = [old, companion];
     const held = await mesh.submitMany(20, { type: "hold", data: { ms: 1_000 } });
-    await waitFor("both sides run some", () => {
+    await waitFor("both sides are running tasks", () => {
       const nodes = new Set(mesh.journal.lines().map(({ node }) => node));
       return minority.some((id) => nodes.has(id)) && majority.some((id) => nodes.has(id));
     });
@@ -21,7 +21,7 @@ describe("a leader in the minority", () => {
 
     await mesh.leaderAmong(majority);
     await mesh.workGoesOn(10);
-    await waitFor("the old leader knows that it leads no more", () => !mesh.claimsToLead(old));
+    await waitFor("the old leader has stepped down", () => !mesh.claimsToLead(old));
 
     mesh.faults.heal();
     await mesh.everyoneFollows();

@@ -21,7 +21,7 @@ async function busyFollower(mesh: TestMesh) {
   // A follower without a lease would get none of the tasks.
   await mesh.whole(3);
   const tasks = await mesh.submitMany(9, { type: "hold", data: { ms: 6_000 } });
-  const its = await waitFor("it runs some of them", () => {
+  const its = await waitFor("the follower has started some of the tasks", () => {
     const ids = tasks.map(({ id }) => id);
     const lines = mesh.journal
       .lines()
@@ -51,7 +51,7 @@ describe("a follower that is cut off only from the leader", () => {
 
       mesh.faults.cut(leader, follower);
 
-      await waitFor("it is reached through a peer", async () => {
+      await waitFor("the follower is reachable through a peer", async () => {
         return (await reachabilityOf(mesh, follower)) === "through-peers";
       });
       const starts = () =>
@@ -67,7 +67,7 @@ describe("a follower that is cut off only from the leader", () => {
       expect(mesh.leaderNow()).toBe(leader);
 
       mesh.faults.heal();
-      await waitFor("it is reached again", async () => {
+      await waitFor("the follower is directly reachable again", async () => {
         return (await reachabilityOf(mesh, follower)) === "direct";
       });
     },
@@ -81,7 +81,7 @@ describe("a fully isolated follower", () => {
 
     mesh.faults.isolate(follower);
 
-    await waitFor("nobody reaches it", async () => {
+    await waitFor("the follower is reported as unreachable", async () => {
       return (await reachabilityOf(mesh, follower)) === "none";
     });
     for (const id of its) {

@@ -7,7 +7,7 @@ import { waitFor } from "../../support/wait-for.js";
 const story = meshStories({ nodes: 3 });
 
 describe("a link that is cut one way", () => {
-  story("from the leader to both followers costs it the leadership", async (mesh) => {
+  story("from the leader to both followers deposes the leader", async (mesh) => {
     const old = await mesh.leader();
     const followers = await mesh.followers();
     const load = mesh.load();
@@ -59,7 +59,7 @@ describe("a deposed leader that still reaches Redis and clients", () => {
     const old = await mesh.leader();
     const followers = await mesh.followers();
     const tasks = await mesh.submitMany(9, { type: "stubborn", data: { ms: 1_500 } });
-    const its = await waitFor("it runs some of them", () => {
+    const its = await waitFor("the leader has started some of the tasks", () => {
       const lines = mesh.journal.lines().filter(({ node, id }) => {
         return node === old && tasks.some((task) => task.id === id);
       });

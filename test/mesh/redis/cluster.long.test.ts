@@ -9,7 +9,7 @@ import { keyCount, RedisCluster } from "../../support/redis-cluster.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
 let cluster: RedisCluster;
-/** Starts on shard 0 and suffers every fault. */
+/** Starts on shard 0. Every fault is injected into this mesh. */
 let moving: TestMesh;
 /** Stays on shard 1. */
 let staying: TestMesh;

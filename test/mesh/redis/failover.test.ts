@@ -31,7 +31,7 @@ async function appliedIndex(redis: RedisServer): Promise<number> {
 story("the primary is killed, and its replica lacks the last writes", async (mesh) => {
   const events = new EventClient(`${mesh.http.url}/events?only=task`);
   try {
-    await waitFor("the events are open", () => events.isOpen);
+    await waitFor("the event stream is open", () => events.isOpen);
     const load = mesh.load();
     await mesh.workGoesOn(50);
     const before = await connections(group.first);
@@ -39,29 +39,29 @@ story("the primary is killed, and its replica lacks the last writes", async (mes
 
     await group.detachReplica();
     await mesh.workGoesOn(100);
-    const written = await waitFor("writes go on", () => appliedIndex(group.first));
+    const written = await waitFor("the primary reports its applied index", () => appliedIndex(group.first));
     await group.first.kill();
     group.second.thaw();
-    const found = await waitFor("the replica answers", () => appliedIndex(group.second));
+    const found = await waitFor("the replica reports its applied index", () => appliedIndex(group.second));
     expect(found).toBeLessThan(written);
     await mesh.degraded(/Redis/);
     await mesh.workGoesOn(20);
 
     await group.promoted();
     await mesh.healthy();
-    await waitFor("every connection has come along", async () => {
+    await waitFor("every connection has moved to the new primary", async () => {
       const now = await connections(group.second);
       if (now.join() !== before.join()) throw new Error(`${now.join()} for ${before.join()}`);
       return true;
     });
-    await waitFor("Redis is past where it was", async () => {
+    await waitFor("the new primary has passed the old primary's applied index", async () => {
       return (await appliedIndex(group.second)) > written;
     });
     // Exercises both subscribers, to the applied index and to events.
     const last = await mesh.submit({ type: "note" });
     const id = last?.id ?? "";
     expect((await mesh.http.ended(id)).status).toBe("completed");
-    await waitFor("its end is told", () => events.statusesOf(id).includes("completed"));
+    await waitFor("the task's completion event has arrived", () => events.statusesOf(id).includes("completed"));
     await mesh.startNode("n4");
     await mesh.whole(4);
     await load.stop();
@@ -82,7 +82,7 @@ story("the replica is promoted while the old primary still responds", async (mes
 
   await group.promote();
   await group.promoted(group.otherThan(old));
-  await waitFor("every connection has come along", async () => {
+  await waitFor("every connection has moved to the new primary", async () => {
     return (await connections(group.otherThan(old))).join() === before.join();
   });
 

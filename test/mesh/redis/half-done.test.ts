@@ -37,7 +37,7 @@ function submitKeyed(mesh: TestMesh, name: string, count: number): Promise<strin
     return { status, id: body.id };
   };
   return Array.from({ length: count }, (_, at) =>
-    waitFor("it is acknowledged", async () => {
+    waitFor("the task is acknowledged", async () => {
       const { status, id } = await send(`${name}-${at}`);
       return [200, 201].includes(status) && id;
     }),
@@ -56,7 +56,7 @@ async function allCompleted(mesh: TestMesh, ids: readonly string[]): Promise<voi
 }
 
 for (const right of ["-@stream", "-zadd", "-set"]) {
-  story(`its user loses a permission and regains it: ${right}`, async (mesh) => {
+  story(`the Redis user loses a permission and regains it: ${right}`, async (mesh) => {
     const load = mesh.load();
     await mesh.workGoesOn(10);
     await allow(right);
@@ -72,7 +72,7 @@ for (const right of ["-@stream", "-zadd", "-set"]) {
   });
 }
 
-story("its user loses access to the mesh's keys, and the nodes still respond", async (mesh) => {
+story("the Redis user loses access to the mesh's keys, and the nodes still respond", async (mesh) => {
   const load = mesh.load();
   await mesh.workGoesOn(10);
   await allow("resetkeys", `~${keys.prefix}`, `~${keys.prefix}access:*`);
@@ -115,7 +115,7 @@ story("the mesh's keys are overwritten with keys of other types", async (mesh) =
     await mesh.workGoesOn(10);
     await admin.multi().del(key).rpush(key, "mine").exec();
     await mesh.workGoesOn(10);
-    await waitFor("it is the mesh's again", async () => (await admin.type(key)) !== "list");
+    await waitFor("the mesh has replaced the overwritten key", async () => (await admin.type(key)) !== "list");
     await mesh.healthy();
   }
   await load.stop();
@@ -128,10 +128,10 @@ story(
     await mesh.workGoesOn(5);
     await load.stop();
     const blocked = await mesh.http.submit({ type: "hold", data: { ms: 0 }, delayMs: 2_000 });
-    await waitFor("it is in Redis", async () => (await admin.exists(keys.task(blocked.id))) === 1);
+    await waitFor("the task is stored in Redis", async () => (await admin.exists(keys.task(blocked.id))) === 1);
     await admin.del(keys.task(blocked.id));
 
-    await waitFor("it completed", async () => {
+    await waitFor("the task has completed", async () => {
       const { status, body } = await mesh.http.call<{ status: string }>(
         "GET",
         `/tasks/${blocked.id}`,

@@ -28,7 +28,7 @@ async function fill(mesh: TestMesh): Promise<string[]> {
 async function expectRecovery(mesh: TestMesh): Promise<void> {
   await mesh.healthy();
   const { id } = await waitFor("a task is accepted", () => mesh.http.submit(LARGE));
-  await waitFor("it runs", () => mesh.journal.starts().has(id));
+  await waitFor("the task has started", () => mesh.journal.starts().has(id));
   expect(await mesh.contradictions()).toEqual([]);
 }
 

@@ -22,16 +22,16 @@ const story = meshStories(async () => {
   return { redis: { server, settings } };
 });
 
-story("its user has only the commands that the startup check tests", async (mesh) => {
+story("a mesh works if its Redis user has only the commands that the startup check tests", async (mesh) => {
   const events = new EventClient(`${mesh.http.url}/events?only=task`);
   try {
-    await waitFor("the events are open", () => events.isOpen);
+    await waitFor("the event stream is open", () => events.isOpen);
     const load = mesh.load();
     await mesh.workGoesOn(50);
     await load.stop();
-    await waitFor("ends are told", () => events.told.some(({ status }) => status === "completed"));
+    await waitFor("a completion event has arrived", () => events.told.some(({ status }) => status === "completed"));
     // Most heartbeats only check that the registration is still there.
-    await waitFor("heartbeats have looked", async () => {
+    await waitFor("heartbeats have renewed the registration more than ten times", async () => {
       const stats = await mesh.redis.ask((redis) => redis.info("commandstats"));
       return Number(/cmdstat_pexpire:calls=(\d+)/.exec(stats)?.[1]) > 10;
     });

@@ -9,7 +9,7 @@ import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const PASSWORD = "first";
-/** Number of tasks to acknowledge during the fault. */
+/** The number of tasks to acknowledge before, during and after a fault. */
 const MEANWHILE = 30;
 
 let proxy: RedisProxy;
@@ -49,7 +49,7 @@ async function suffer(mesh: TestMesh, { begin, reason, end }: Trouble): Promise<
   expect(submissions.filter(({ kind }) => kind !== "acknowledged")).toEqual([]);
 }
 
-story("its password is changed, and its clients are disconnected", (mesh) =>
+story("the Redis password is changed, and its clients are disconnected", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.changePassword("second"),
     reason: /cannot reach Redis: WRONGPASS/,
@@ -57,7 +57,7 @@ story("its password is changed, and its clients are disconnected", (mesh) =>
   }),
 );
 
-story("it becomes a read-only replica", (mesh) =>
+story("Redis becomes a read-only replica", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.ask((client) => client.replicaof("127.0.0.1", 1)),
     reason: /READONLY/,
@@ -65,7 +65,7 @@ story("it becomes a read-only replica", (mesh) =>
   }),
 );
 
-story("it rejects writes because it has too few replicas", (mesh) =>
+story("Redis rejects writes because it has too few replicas", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.set("min-replicas-to-write", 1),
     reason: /behind the log: .*NOREPLICAS/,
@@ -73,14 +73,14 @@ story("it rejects writes because it has too few replicas", (mesh) =>
   }),
 );
 
-story("it is blocked for 3 seconds", (mesh) =>
+story("Redis is blocked for 3 seconds", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.ask((client) => client.call("DEBUG", "SLEEP", "3")),
     reason: /Redis/,
   }),
 );
 
-story("it is frozen", (mesh) =>
+story("Redis is frozen", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.freeze(),
     reason: /cannot reach Redis/,
@@ -88,7 +88,7 @@ story("it is frozen", (mesh) =>
   }),
 );
 
-story("it is killed, restarts and takes time to load its data", async (mesh) => {
+story("Redis is killed, restarts and takes time to load its data", async (mesh) => {
   await submitLoad(mesh.http, { count: 1_500, queue: "loading", type: "process" });
   await mesh.redis.compact();
   await suffer(mesh, {
@@ -97,7 +97,7 @@ story("it is killed, restarts and takes time to load its data", async (mesh) => 
   });
 });
 
-story("it is flushed repeatedly", async (mesh) => {
+story("Redis is flushed repeatedly", async (mesh) => {
   const from = mesh.history.submissions.length;
   const load = mesh.load();
   for (let time = 0; time < 3; time += 1) {
@@ -117,7 +117,7 @@ story("connections break after a script has run and before its response arrives"
   for (let time = 1; time <= 10; time += 1) {
     await mesh.workGoesOn(5);
     proxy.loseResponses(2);
-    await waitFor("the answers are lost", () => proxy.lost >= 2 * time);
+    await waitFor("the proxy has dropped the responses", () => proxy.lost >= 2 * time);
   }
   await mesh.healthy();
   await load.stop();
