@@ -48,7 +48,7 @@ export class NodeAddresses {
   /** Records a peer's address. @returns whether it is a member whose incarnation has not been replaced */
   introduced(peer: Introduction): boolean {
     const { incarnations, raft } = this.#options;
-    // Kept for members alone, which bounds the map.
+    // Only members are recorded, which limits the size of the map.
     const isMember = memberAddress(raft(), peer.nodeId) !== undefined;
     if (!isMember || incarnations.isReplaced(peer)) return false;
     this.#introductions.set(peer.nodeId, peer.address);

@@ -39,7 +39,8 @@ import type { OwnAccount } from "./own-account.js";
 import { members, voters } from "./raft-members.js";
 
 /**
- * Peers elect a new leader after one election timeout, so a stalled leader doubts its role well before that.
+ * Peers elect a new leader after one election timeout, so a leader treats its role as unconfirmed after a stall
+ * of half that time.
  */
 const DOUBTS_PER_ELECTION_TIMEOUT = 2;
 

@@ -1,4 +1,4 @@
-// Wires a node's three parts in crash detection: witness, worker and, while it leads, detector.
+// Wires up a node's three roles in crash detection: witness, worker and, while it leads, detector.
 import { introducing } from "../../rpc/transport/caller-identity.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { inquire, PresenceService } from "../api/workers/presence-service.js";
@@ -34,7 +34,7 @@ export function createPresenceService(
   });
 }
 
-/** Returns the function that stops it. */
+/** Starts crash detection, and returns the function that stops it. */
 export function startCrashDetection(
   { config, id, clocks }: NodeParts,
   { raft, machine, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,

@@ -125,7 +125,10 @@ export class NodeRedis {
     this.#owner = owner;
   }
 
-  /** The first definitions of these tasks, as of at least `minIndex`. @throws RedisUnavailable */
+  /**
+   * The definitions of these tasks, read once Redis has applied `minIndex`. Large data may limit the result to
+   * the first few. @throws RedisUnavailable
+   */
   async definitions(
     ids: readonly string[],
     minIndex: number,

@@ -112,7 +112,7 @@ export interface NodeServer extends GrpcServer {
   readonly clients: ClientPool;
   /** Forwards submissions from this node's own handlers to the leader. */
   readonly submissions: SubmissionForwarder;
-  /** Forwards their steps likewise. */
+  /** Forwards the steps of this node's own handlers to the leader. */
   readonly recordSteps: (request: RecordStepsRequest) => Promise<RecordStepsResponse>;
   readonly sendEvent: (request: SendEventRequest) => Promise<SendEventResponse>;
 }

@@ -12,7 +12,7 @@ import type { NodeParts } from "./node-parts.js";
 const CURRENT_DEPTHS_MS = 500;
 /** Counting reads every queue, so beyond 10 queues it happens less than once a second. */
 const COUNT_PAUSE_PER_QUEUE_MS = 90;
-/** Leaves no coarse step without a count. */
+/** Short enough that every coarse step gets a count. */
 const MAX_COUNT_PAUSE_MS = STEP_MS - FINE_STEP_MS;
 
 export interface NodeStatistics {

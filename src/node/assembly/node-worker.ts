@@ -205,8 +205,8 @@ function writeLine(logger: Logger, { taskId, type, attempt }: TaskAssignment, li
   logger[line.level]({ taskId, taskType: type, attempt, ...fields }, line.message);
 }
 
-// Drains this node when the log says so. It stops taking work, finishes or hands back running tasks, and yields
-// leadership. It remains a learner until its process exits.
+// Drains this node when the log records its drain. It stops taking work, finishes or hands back running tasks,
+// and yields leadership. It remains a learner until its process exits.
 
 export interface NodeDrainOptions {
   readonly nodeId: string;

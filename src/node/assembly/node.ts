@@ -49,7 +49,7 @@ const NO_REDIS =
 export type { RunningNode } from "./node-runtime.js";
 
 export interface StartNodeOptions {
-  /** It must name a Redis. */
+  /** Must specify a Redis server. */
   readonly config: Config;
   readonly id: string;
   readonly port: number;

@@ -88,7 +88,8 @@ export class BulkChanges {
     const { leadership, raft, reader, changes, version } = this.#options;
     const { operations, queues } = leadership.requireLeader();
     const { action, limit, cursor, operation } = request;
-    // An earlier try has selected the page. Planning it again could outlast this try too.
+    // An earlier send of this operation has selected the page. Searching again could make this one time out
+    // too.
     if (!operations.isNew(operation)) return { ids: [], nextCursor: undefined };
     const nowMs = Math.floor(operations.nowMs());
     await changes.reflected(raft.status().commit, "Redis does not have all tasks yet");

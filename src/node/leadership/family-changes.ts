@@ -18,7 +18,7 @@ import type { TaskChanges, TaskChangesOptions } from "./task-changes.js";
 const TASKS_PER_ENTRY = SEARCH_LIMITS.ids;
 /** Branches that are cancelled concurrently share log entries. */
 const BRANCHES_IN_FLIGHT = 32;
-/** How long to let a failure spread before looking for its dependents again. */
+/** How long to let a failure propagate before searching for its dependents again. */
 const SETTLE_PAUSE_MS = 50;
 
 export interface FamilyChangesOptions extends TaskChangesOptions {
@@ -43,14 +43,14 @@ interface CancelledDescendants {
 
 export class FamilyChanges {
   readonly #options: FamilyChangesOptions;
-  /** A large change outlasts a client's try. The next try joins it. */
+  /** A large change can outlast a client's timeout. The resend then waits for the same promise. */
   readonly #inFlight = new Map<string, Promise<unknown>>();
 
   constructor(options: FamilyChangesOptions) {
     this.#options = options;
   }
 
-  /** The task itself comes last: nothing runs early, and the rest can still be found. */
+  /** Retries the task itself last, so that nothing runs early and a repeated call can still find the rest. */
   retry(request: RetryTaskRequest): Promise<Task> {
     const { leadership, changes } = this.#options;
     return this.#once("dependents", request.operation, async () => {
@@ -66,7 +66,7 @@ export class FamilyChanges {
     });
   }
 
-  /** Parents first, so that a child is either found or cancelled when it arrives. */
+  /** Cancels parents first, so that each child is either found or cancelled when it arrives. */
   cancel(request: CancelTaskRequest): Promise<Task> {
     const { reader, changes, leadership } = this.#options;
     const { id, operation, within } = request;
@@ -108,7 +108,7 @@ export class FamilyChanges {
     return result;
   }
 
-  /** Cancels what is below the tasks that a page of a bulk action has closed. */
+  /** Cancels the descendants of the tasks that one page of a bulk action has cancelled. */
   cancelDescendants(
     ids: readonly string[],
     { operation, within }: ChangeTasksRequest,
@@ -118,7 +118,8 @@ export class FamilyChanges {
       const branches = new Map<string, IndexedTask[]>();
       for (const parent of parentsAmong(states)) {
         const { closedBy, parent: above = "" } = states.get(parent.id)?.options ?? {};
-        // Without a root it has been retried since. Below another task of the page, that one reaches it.
+        // A task without `closedBy` has been retried since. One whose parent is also in the page is reached
+        // through that parent.
         if (closedBy === undefined || states.get(above)?.options.closedBy === closedBy) continue;
         branches.set(closedBy, [...(branches.get(closedBy) ?? []), parent]);
       }
@@ -141,11 +142,11 @@ export class FamilyChanges {
     const key = JSON.stringify([operation?.id, operation?.fingerprint]);
     const running = this.#inFlight.get(key) ?? change().finally(() => this.#inFlight.delete(key));
     this.#inFlight.set(key, running);
-    // The fingerprint in the key stands for one kind of request.
+    // The cast is safe, because the fingerprint in the key identifies one kind of request.
     return running as Promise<T>;
   }
 
-  /** Empty if this call will not retry the task itself. */
+  /** The relatives to retry. Empty if this call will not retry the task itself. */
   async #plan({ id, operation, within }: RetryTaskRequest): Promise<RetryPlan> {
     const { leadership, reader, raft } = this.#options;
     while (leadership.requireLeader().operations.isNew(operation)) {
@@ -205,8 +206,9 @@ export class FamilyChanges {
   }
 
   /**
-   * The open ones among as many descendants as fit in an entry, parents first.
-   * @param hasRoot otherwise a task inherits its parent's root, which only an open parent passes on
+   * Finds the open descendants among as many as fit in one entry, parents first.
+   * @param hasRoot whether the cancel command names a root. If not, a task inherits its parent's root, which
+   *   only an open parent passes on.
    */
   async #firstOpen(
     ids: readonly string[],
@@ -255,7 +257,10 @@ export class FamilyChanges {
     }
   }
 
-  /** Only children that are younger than their parent, which rules out cycles. */
+  /**
+   * Yields pages of children. It includes only those that are younger than their parent, which rules out
+   * cycles.
+   */
   async *#childPages(
     parents: readonly IndexedTask[],
     queues: readonly string[] | undefined,
@@ -300,7 +305,10 @@ function parentsAmong(states: Iterable<readonly [string, RunState]>): IndexedTas
   );
 }
 
-/** A task that died or was cancelled on its own may still have submissions in flight. */
+/**
+ * Whether a cascading cancel must still close the task. One that died or was cancelled individually may still
+ * have submissions in flight.
+ */
 function isOpen({ status, options }: RunState): boolean {
   return status !== TaskStatus.COMPLETED && options.closedBy === undefined;
 }

@@ -39,10 +39,10 @@ export class LeaderSessions implements WorkerSessions {
   /** The latest grant of each session in this term. */
   #granted = new WeakMap<WorkerSession, Granted>();
   #leader: QueueLeader | undefined;
-  /** Keepalives that are held back while leadership is in doubt. Undefined if it is not. */
+  /** Keepalives that are deferred while leadership is unconfirmed. Undefined while it is confirmed. */
   #unanswered: Map<WorkerSession, WorkerKeepalive> | undefined;
   #doubts = 0;
-  /** The doubt for which a quorum check is in flight. */
+  /** The epoch for which a quorum check is in flight. Each stall starts a new epoch. */
   #confirming: number | undefined;
 
   constructor(options: LeaderSessionsOptions) {
@@ -133,7 +133,7 @@ export class LeaderSessions implements WorkerSessions {
     void this.#confirm(this.#leader);
   }
 
-  /** Check-quorum has failed, and only slack keeps this node from stepping down. */
+  /** Call when check-quorum has failed, and only the timeout slack keeps this node from stepping down. */
   quorumOverdue(): void {
     if (this.#unanswered === undefined) this.doubt();
   }
@@ -146,7 +146,7 @@ export class LeaderSessions implements WorkerSessions {
     return this.#unanswered !== undefined;
   }
 
-  /** If no quorum responds, the next keepalive tries again. */
+  /** Confirms leadership with a quorum. If none responds, the next keepalive tries again. */
   async #confirm(leader: QueueLeader): Promise<void> {
     const doubts = this.#doubts;
     if (this.#confirming === doubts) return;

@@ -76,7 +76,7 @@ export class LeadershipTracker implements LeadershipView {
     if (role === "leader" && term === current) this.#open(index);
   }
 
-  /** Closes the leader, if there is one; resolves once its last write to Redis has ended. */
+  /** Closes the leader, if there is one. Resolves once its last write to Redis has finished. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#close();

@@ -21,7 +21,7 @@ const TASKS_AT_A_TIME = 200;
 const ENTRIES_AT_A_TIME = 64;
 /** Missing tasks may have finished. The log is reread for each batch of this size. */
 const MAX_MISSING = 20_000;
-/** The audit restarts if a new snapshot compacts the log under it. */
+/** The audit restarts if a new snapshot compacts the log while it is being read. */
 const MAX_TRIES = 3;
 
 export interface LogAuditParts {

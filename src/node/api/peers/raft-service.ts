@@ -25,7 +25,7 @@ export interface RaftServiceOptions {
   readonly introduced?: (peer: Introduction) => void;
   /** Called when an introduced peer reports its clock. */
   readonly clock?: (peer: Introduction, reading: ClockReading) => void;
-  /** A peer that has introduced itself reports the delay of its event loop. */
+  /** Called when an introduced peer reports its event loop delay. */
   readonly loopDelay?: (peer: Introduction, delayMs: number) => void;
   readonly log: EdgeLog;
 }

@@ -58,7 +58,7 @@ export const MESH_RULES = {
     return ask("syncSchedules", { ...request, within: queues && { queues } });
   },
   deleteSchedule: async (request, caller, ask) => {
-    // If it is already deleted, the service responds to the repeated call.
+    // A schedule that is already deleted is passed through, so that a resend gets its original response.
     const there = await scheduleNamed(request.name, ask);
     if (there !== undefined && !isOwn(there, caller)) throw noSchedule(request.name);
     return ask("deleteSchedule", request);

@@ -236,11 +236,13 @@ function targetOf(message: unknown): string {
   return fields.find((value): value is string => typeof value === "string" && value !== "") ?? "";
 }
 
-// Identifies the sender of a call by its connection's certificate.
 
 export type InterceptedCall = Parameters<ServerInterceptor>[1];
 
-/** @param mesh the name of this node's mesh */
+/**
+ * Returns a function that identifies the sender of a call by its connection's certificate.
+ * @param mesh the name of this node's mesh
+ */
 function certifiedSenders(mesh: string): (call: InterceptedCall) => Principal {
   // Cached per connection, because parsing a certificate takes 70 µs.
   const known = new WeakMap<object, Principal>();

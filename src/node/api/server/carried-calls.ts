@@ -12,7 +12,10 @@ import {
 import { type EdgeLog, problemFrom, statusOf } from "../../../rpc/transport/status.js";
 import { contextOf, type UnaryMethod } from "./unary-call.js";
 
-/** Calls that one stream may have unanswered or unread. Further messages stay in the socket. */
+/**
+ * Limit on the calls of one stream whose response has not been written yet. Further messages stay in the
+ * socket.
+ */
 const MAX_OPEN_CALLS = 16;
 
 const CARRIERS: readonly CarrierName[] = ["streamSubmissions", "streamSteps"];

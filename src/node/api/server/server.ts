@@ -157,7 +157,7 @@ function shutDown(server: Server, graceMs: number): Promise<void> {
  */
 export type CallListener = (path: string, code: string) => void;
 
-/** Calls `ended` once per call with its status, or with CANCELLED if the caller left first. */
+/** Calls `ended` once per call with its status, or with CANCELLED if the caller cancelled first. */
 function countingCalls(ended: CallListener): ServerInterceptor {
   return ({ path }, call) => {
     const carriedPath = CARRIED_PATHS.get(path);

@@ -70,7 +70,7 @@ function sent<Request, Response>(
   message: Response,
   signal: AbortSignal,
 ): Promise<void> {
-  // The caller may have left while the response was prepared. The write callback would then never fire.
+  // The caller may have cancelled while the response was prepared. The write callback would then never fire.
   if (signal.aborted) return Promise.reject(signal.reason as Error);
   return new Promise((resolve, reject) => {
     const end = (settle: () => void): void => {

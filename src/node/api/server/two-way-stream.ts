@@ -1,4 +1,4 @@
-// The server side of a bidirectional stream. It ends exactly once, whichever side ends it and however.
+// The server side of a bidirectional stream. It closes exactly once, regardless of which side closes it or why.
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 
@@ -85,7 +85,7 @@ export class TwoWayStream<Request, Response> {
     if (this.#end()) this.#call.emit("error", statusFrom(error, this.#log, this.#call.getPath()));
   }
 
-  /** True for the first caller only. */
+  /** Returns true only on the first call. */
   #end(): boolean {
     if (this.#isOver) return false;
     this.#isOver = true;

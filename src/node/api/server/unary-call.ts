@@ -8,7 +8,7 @@ import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 /** Shared, because creating an abort reason per call would capture a stack trace each time. */
 const CALL_ENDED = new DOMException("the call has ended", "AbortError");
 
-/** What a service method may know of its call besides the request. */
+/** The information about a call that a service method gets in addition to the request. */
 export interface CallContext {
   /** Aborted when the caller cancels or the deadline passes. */
   readonly signal: AbortSignal;
@@ -61,7 +61,7 @@ export function unaryHandler<Request, Response>(
 /** The abort signal, deadline and metadata of any server call. */
 export function contextOf(call: AnyServerCall): CallContext {
   const controller = new AbortController();
-  // Fires for a deadline as well, and after every end of the call.
+  // Also fires when the deadline passes, and whenever the call finishes.
   call.once("cancelled", () => {
     controller.abort(CALL_ENDED);
   });

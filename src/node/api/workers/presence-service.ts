@@ -1,4 +1,5 @@
-// mesh.v1.PresenceService: a node witnesses whether the connections of workers are open.
+// Implements mesh.v1.PresenceService, through which a node witnesses whether the connections of workers are
+// open.
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import {
   type HoldRequest,
@@ -36,7 +37,7 @@ export interface PresenceWitness {
 export interface PresenceServiceOptions {
   readonly witness: PresenceWitness;
   readonly vouches: () => boolean;
-  /** The addresses that lead straight to this node's port. */
+  /** The addresses that reach this node's port without a proxy. */
   readonly directAddresses: readonly string[];
   /** A stream without a ping for this long is ended with status OK. */
   readonly maxSilenceMs: number;
@@ -67,7 +68,10 @@ export class PresenceService {
     return { definition, implementation };
   }
 
-  /** Ends every stream with status OK, so that restarting a node exposes no worker. */
+  /**
+   * Closes every stream with status OK, so that restarting a node does not make its workers appear to have
+   * crashed.
+   */
   stop(): void {
     this.#isStopped = true;
     for (const dismiss of this.#dismissals) dismiss();
