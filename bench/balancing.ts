@@ -22,7 +22,7 @@ function costOf(name: PolicyName, perTurn: number): number {
   for (let at = 0; at < NODES; at += 1) {
     workers.attach(workerHello(`n${at}`, { concurrency: SLOTS }), 0, 0);
     workers.granted(`n${at}`, 0);
-    // Report long attempts, so that no slots are held back.
+    // Report long attempts, so that the scheduler reserves no slots.
     const report = { ...taskReport("t", 1), finishedAtMs: NOW_MS + 60_000 };
     workers.reported(`n${at}`, "process", report);
   }

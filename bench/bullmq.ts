@@ -62,7 +62,7 @@ const command = benchmark(
     100,
   )
   .option("--pg-pool <count>", "connections per queue and worker", integer("--pg-pool", 2, 40), 10)
-  .option("--no-peer-takeover", "kill no worker on PostgreSQL and Redis, which takes up to 60 s")
+  .option("--no-peer-takeover", "skip the worker kill on PostgreSQL and Redis, which takes up to 60 s")
   .action(measure);
 await run(command);
 
@@ -167,7 +167,9 @@ async function startApplication({ backend }: Server): Promise<Program> {
   return application;
 }
 
-/** Each turn has a new server, so that none inherits the data or the background work of another. */
+/**
+ * Starts a new server for each measurement, so that none inherits the data or the background work of another.
+ */
 async function withServer<T>(
   system: System,
   options: Options,

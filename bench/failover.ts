@@ -106,7 +106,7 @@ async function startTasks(
   requires: Task["requires"],
 ): Promise<void> {
   await system.submit(TASKS, { type: "sleep", data: { ms }, ...(requires && { requires }) });
-  await waitFor("all tasks run", async () => (await system.running()) === TASKS);
+  await waitFor("all tasks are running", async () => (await system.running()) === TASKS);
 }
 
 /** Counts the running tasks that restart if the processes are frozen for each of `FREEZES_S` in turn. */

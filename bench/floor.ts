@@ -1,6 +1,6 @@
-// CPU time compared with a minimal implementation of the same path. That floor has HTTP, three
-// synced logs, gRPC streams, a handler and Redis, but no elections, leases, keys, lists or events.
-// npm run bench -- floor
+// CPU time compared with a minimal implementation of the same path, called the floor. It has HTTP, three synced
+// logs, gRPC streams, a handler and Redis, but no elections, leases, keys, lists or events. npm run bench --
+// floor
 import { Floor } from "./floor/system.js";
 import { run } from "./measuring/command.js";
 import { ofTasks, settled, type WorkOptions } from "./systems/options.js";

@@ -5,7 +5,7 @@ import { print } from "../src/cli/terminal/output.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 
-/** By then a new process has collected its startup garbage. */
+/** The wait before measuring, by which time a new process has collected its startup garbage. */
 const SETTLE_MS = 30_000;
 const LOOK_MS = 10_000;
 const LOOKS = 4;

@@ -60,7 +60,7 @@ async function measure(options: Options): Promise<void> {
     const nodes = (await system.mesh.http.workers()).map(({ address }) => address);
     client = await connect({ nodes, timeoutMs: TIMEOUT_MS });
     if (options.keys > 0) await measureThroughput({ system, client, results }, options);
-    // Last, so that the backlog never has to drain.
+    // Fairness is measured last, so that its backlog never has to drain.
     if (options.backlog > 0) await measureFairness({ system, client, results }, options);
   } finally {
     await client?.close();
@@ -99,7 +99,7 @@ async function measureThroughput(bench: Bench, options: Options): Promise<void> 
   recordMemory(bench, work);
 }
 
-/** Each wait runs from just before the request that lets the new task start, so it includes that commit. */
+/** Each wait is timed from just before the request that lets the new task start, so it includes that commit. */
 async function measureFairness(bench: Bench, options: Options): Promise<void> {
   const { system, client, results } = bench;
   const work = `a new key behind ${options.backlog.toLocaleString("en")} tasks`;

@@ -13,7 +13,7 @@ import { waitFor } from "../test/support/wait-for.js";
 import { residentMemory } from "./measuring/process-memory.js";
 
 const [FIRST = 5, ...LATER] = (process.env["BENCH_NODES"] ?? "5,20").split(",").map(Number);
-/** Nodes that start at the same time. */
+/** The number of nodes that start at the same time. */
 const AT_A_TIME = 3;
 const IDLE_MS = 20_000;
 /** The benchmark fails if an idle node reaches this limit. */
@@ -118,7 +118,7 @@ async function run(tasks: number): Promise<number> {
   const startedMs = performance.now();
   await mesh.http.expectOk("POST", "/tasks/batch", items);
   await waitFor(
-    "all have completed",
+    "all tasks have completed",
     async () => (await mesh.http.counts()).completed === before + tasks,
     WAIT_LIMIT_MS,
   );

@@ -85,7 +85,7 @@ async function withoutOwner(system: Taskmesh, workers: number): Promise<number> 
   // Leaves the other workers enough free slots for the killed worker's tasks.
   const tasks = 2 * workers;
   await system.submit(tasks, held(LONG_MS));
-  await waitFor("all tasks run", async () => (await system.running()) === tasks);
+  await waitFor("all tasks are running", async () => (await system.running()) === tasks);
   const running = await http.tasksOf(QUEUE, "running");
   const killed = (await http.workers()).find(({ id }) => id === running.at(0)?.workerId);
   if (killed === undefined) throw new Error("no worker runs a task");

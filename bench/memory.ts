@@ -35,7 +35,7 @@ const command = benchmark(
   .addOption(new Option("--cases <names...>", "backlogs to build").choices(names).default(names))
   .option(
     "--percent <share>",
-    "build only this share of each backlog",
+    "build only this percentage of each backlog",
     integer("--percent", 1, 100),
     100,
   )

@@ -30,7 +30,7 @@ interface Options extends OutputOptions {
 }
 
 const TASKMESH = "taskmesh";
-/** For each node and for the worker, with sleeping jobs. */
+/** The memory limit for each node and for the worker, with sleeping jobs. */
 const MEMORY_LIMIT_MB = 350;
 const WORKER_PEAK = "worker, peak, MB";
 const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.url));
@@ -78,7 +78,7 @@ const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
   });
 await run(command);
 
-/** Each system is restarted for its turn, and the order alternates between rounds. */
+/** Each system is restarted for each measurement, and the order alternates between rounds. */
 async function throughput(results: Results, options: Options): Promise<void> {
   const { rounds, steps, seconds, concurrency, dbosPool } = options;
   const measure = async (system: string, target: object): Promise<void> => {

@@ -9,7 +9,8 @@ import { tellCostOfTasks, withMeshPair } from "./measuring/mesh-pair.js";
 
 const SHARE = 0.01;
 /**
- * The span batching delay. With the default of 5 s, most spans would be exported during the other mesh's turn.
+ * The span batching delay. With the default of 5 s, most spans would be exported while the other mesh is being
+ * measured.
  */
 const EXPORT_DELAY_MS = 500;
 

@@ -1,5 +1,5 @@
-// The gateway of the floor. It encodes each task in the log's format, and responds once the leader has.
-// Argument: PORT.
+// The gateway of the floor. It encodes each task in the log's format, and responds once the leader has
+// responded. Argument: PORT.
 import { randomUUID } from "node:crypto";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";

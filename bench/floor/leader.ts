@@ -9,7 +9,7 @@ import { SyncedLog, Worker } from "./member.js";
 
 /** While this many entries are in flight, new requests join the next entry. */
 const MAX_ENTRIES_UNDER_WAY = 2;
-/** Marks a call that is answered when its task finishes, instead of when it is submitted. */
+/** Marks a call whose response is sent when its task finishes, instead of when it is submitted. */
 const AWAITED = 1;
 
 const [folder = "", ...figures] = process.argv.slice(2);

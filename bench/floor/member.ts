@@ -76,7 +76,7 @@ export class Worker {
   /** Returns the task's id, followed by `{type, data}` as JSON. */
   task({ entry, offset }: Place): Buffer {
     const submitted = this.#submitted.get(entry);
-    if (submitted === undefined) throw new Error(`entry ${entry} was forgotten too early`);
+    if (submitted === undefined) throw new Error(`entry ${entry} was evicted too early`);
     return recordAt(submitted, offset);
   }
 

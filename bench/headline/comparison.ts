@@ -173,7 +173,7 @@ async function runRounds(
 
 type Figure = readonly [name: string, value: number];
 
-/** The main figure comes first. */
+/** The main metric comes first. */
 function figuresOf({ latency }: Case, sample: Sample): readonly [Figure, ...Figure[]] {
   if (latency === undefined) return [["completed/s", (1_000 * sample.tasks) / sample.elapsedMs]];
   return [

@@ -16,7 +16,7 @@ export const HARDWARE = {
 
 export type Hardware = keyof typeof HARDWARE;
 
-/** A benchmark cannot run here. The others still can. */
+/** Thrown if a benchmark cannot run on this machine. The other benchmarks still run. */
 export class MissingTool extends ExitError {}
 
 /**

@@ -1,4 +1,4 @@
-// Times one case on one system, with as many tasks as fill the requested duration.
+// Times one case on one system, with enough tasks to fill the requested duration.
 import { setTimeout as sleep } from "node:timers/promises";
 import { type CpuTime, cpuTimeOf } from "../measuring/cpu-time.js";
 import type { Case } from "./cases.js";
@@ -67,7 +67,8 @@ export class Trial {
         elapsedMs = performance.now() - startedMs;
       });
     });
-    // Background work, such as a snapshot, must not slow down the other system's turn.
+    // Wait for background work, such as a snapshot, so that it does not slow down the next system's
+    // measurement.
     for (let window = 0; window < SETTLE.maxWindows; window += 1) {
       const used = await cpuTimeOf(parts, () => sleep(SETTLE.windowMs));
       if ((used?.allMs ?? 0) <= SETTLE.maxCpuMs) break;

@@ -27,7 +27,7 @@ export async function profile(
   });
   const toggle = async (suffix: string): Promise<void> => {
     for (const { pid } of targets) process.kill(pid, "SIGUSR2");
-    await waitFor("the profilers respond", () =>
+    await waitFor("every profiler has responded to the signal", () =>
       targets.every(({ from }) => existsSync(from + suffix)),
     );
   };

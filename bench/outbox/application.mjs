@@ -37,7 +37,7 @@ async function startOutbox() {
 }
 
 /**
- * Its own workers pause for at least 500 ms between fetches, so this fetches without that limit.
+ * pg-boss's own workers pause for at least 500 ms between fetches, so this fetches without that limit.
  * @param {string} folder
  * @returns {Promise<Write>}
  */

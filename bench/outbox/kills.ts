@@ -20,7 +20,7 @@ export interface Tally {
   readonly duplicates: number;
 }
 
-/** Each of the rounds kills every victim once, while a share of the rows is being relayed. */
+/** Each round kills every victim once, while a slice of the rows is being relayed. */
 export async function relayUnderKills(rig: Rig, rows: number, rounds: number): Promise<Tally> {
   const { database, mesh, postgres, nodes, startRelay } = rig;
   let relays = [startRelay(), startRelay()];
@@ -47,7 +47,7 @@ export async function relayUnderKills(rig: Rig, rows: number, rounds: number): P
     await database.withConnection((client) => client.query(WRITE, range));
     // Kill at a random point in a batch, once a relay has started on these rows.
     const size = boundary(share + 1) - boundary(share);
-    await waitFor("a relay is at work", async () => (await backlog()) < size, WAIT_LIMIT_MS);
+    await waitFor("a relay has started on the rows", async () => (await backlog()) < size, WAIT_LIMIT_MS);
     await sleep(Math.random() * 50);
     await kill[victim]();
     print(`killed: ${victim}`);
@@ -56,7 +56,7 @@ export async function relayUnderKills(rig: Rig, rows: number, rounds: number): P
   }
   const client = await connect({ nodes, timeoutMs: WAIT_LIMIT_MS });
   try {
-    // Listings can trail the log. This task completes after all the others have been stored.
+    // Listings can lag behind the log. This task completes after all the others have been stored.
     await (await client.submit("process", "last")).result();
     const numbers = new Set<unknown>();
     let tasks = 0;

@@ -150,7 +150,7 @@ async function floods(
   }
 }
 
-/** Completed against offered load, for each system that has such results. */
+/** Completed load plotted against offered load, for each system that has such results. */
 export function curveOf({ systems, rows }: Results): readonly Line[] {
   const lines = systems.map((name) => {
     const points = rows

@@ -1,5 +1,5 @@
-// Generates one kind of load: KIND PLACE, where PLACE is JSON. It reads a Load per line and prints a
-// Tally when that load has ended. An empty request only waits until the generator is ready.
+// Generates one kind of load. Arguments: KIND ENDPOINTS, where ENDPOINTS is JSON. It reads a Load per line and
+// prints a Tally when that load has finished. An empty request only waits until the generator is ready.
 import { randomBytes } from "node:crypto";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -21,7 +21,7 @@ import { setTimeout as sleep } from "node:timers/promises";
  */
 
 const GRACE_MS = 15_000;
-/** After a failure without a suggested delay, so that a closed port does not cause a busy loop. */
+/** The delay after a failure that suggests none, so that a closed port does not cause a busy loop. */
 const ERROR_DELAY_MS = 100;
 
 /**

@@ -38,7 +38,7 @@ export async function prepareProbes(
   durationMs: number,
 ): Promise<() => Promise<Figures>> {
   const held = await target.submit("hold");
-  const attempt = await waitFor("the long task runs", () => target.attempt(held));
+  const attempt = await waitFor("the long task is running", () => target.attempt(held));
   const length = Math.ceil((PROBES_PER_SECOND * durationMs) / 1_000);
   const delayed = await Promise.all(Array.from({ length }, () => target.submit("delayed")));
   const submit = (): Promise<unknown> => target.submit("noop");

@@ -106,7 +106,7 @@ export class Rig {
 
   async #term(): Promise<number | undefined> {
     const { term } = this.target;
-    return term && waitFor("there is a leader", term).catch(() => undefined);
+    return term && waitFor("the mesh has a leader", term).catch(() => undefined);
   }
 
   /** Peaks cover each process's whole lifetime. A crashed process's peak is lost. */

@@ -1,6 +1,6 @@
-// The application's worker during an overload: SYSTEM PLACE CONCURRENCY, where PLACE is JSON.
-// For each input line, it prints how many distinct no-op tasks and steps it has run since the
-// previous line. Counting here works even while the system does not respond.
+// The application's worker during an overload. Arguments: SYSTEM ENDPOINTS CONCURRENCY, where ENDPOINTS is
+// JSON. For each input line, it prints how many distinct no-op tasks and steps it has run since the previous
+// line. Counting here works even while the system does not respond.
 import { randomBytes } from "node:crypto";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";

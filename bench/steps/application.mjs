@@ -1,5 +1,5 @@
-// The measured application: one process that submits and runs jobs, checks their results and prints its
-// figures as JSON.
+// The measured application: one process that submits and runs jobs, checks their results and prints its metrics
+// as JSON.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";

@@ -79,7 +79,7 @@ export class Asynq implements QueueSystem {
       this.#workers[at] = this.#worker();
       return;
     }
-    throw new Error("no worker runs a task");
+    throw new Error("no worker is running a task");
   }
 
   parts(): Promise<readonly Part[]> {

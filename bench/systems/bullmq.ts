@@ -107,7 +107,7 @@ export class BullMq implements QueueSystem {
     const [job] = await this.#queue.getActive(0, 0);
     const at = this.#workers.findIndex(({ pid }) => String(pid) === job?.processedBy);
     const worker = this.#workers[at];
-    if (worker === undefined) throw new Error("no worker runs a task");
+    if (worker === undefined) throw new Error("no worker is running a task");
     await killed(worker);
     this.#workers[at] = this.#worker();
   }

@@ -1,4 +1,4 @@
-// Application handlers, used by both nodes (worker.handlers) and external workers.
+// Application handlers, used by both nodes (`worker.handlers`) and external workers.
 import { setTimeout as pause } from "node:timers/promises";
 
 /** @typedef {{ data: any }} Task */

@@ -73,7 +73,7 @@ export async function startPostgres(env: NodeJS.ProcessEnv = {}): Promise<Postgr
       return child?.pid ?? Number.NaN;
     },
     async kill() {
-      // Stopped first, so that it can neither start nor reap a process while they are listed.
+      // Stop the server first, so that it can neither start nor reap a process while its children are listed.
       child?.kill("SIGSTOP");
       for (const { pid } of descendantsOf(server.pid)) process.kill(pid, "SIGKILL");
       child?.kill("SIGKILL");
@@ -105,7 +105,10 @@ export async function startPostgres(env: NodeJS.ProcessEnv = {}): Promise<Postgr
   }
 }
 
-/** The server's user may be unable to read the checkout, and would then run without the delays. */
+/**
+ * Copies the delay library into `folder`. The server's user may be unable to read the checkout, and would then
+ * run without the delays.
+ */
 function preloadFrom(
   folder: string,
   { LD_PRELOAD: library }: NodeJS.ProcessEnv,

@@ -23,7 +23,7 @@ export interface Task {
 
 export interface Completion {
   readonly data: unknown;
-  /** Epoch time. */
+  /** Milliseconds since the epoch. */
   readonly atMs: number;
 }
 

@@ -169,7 +169,7 @@ export class Taskmesh implements QueueSystem {
     const slots = (await this.mesh.http.workers()).reduce((sum, one) => sum + one.concurrency, 0);
     const long = { type: "sleep", data: { ms: HOLD_MS }, priority: "high" };
     const held = await Promise.all(Array.from({ length: slots }, () => this.#submitOne(long)));
-    await waitFor("every slot is taken", async () => (await this.running()) === slots);
+    await waitFor("every slot is busy", async () => (await this.running()) === slots);
     return async () => {
       await Promise.all(held.map((id) => this.#call("DELETE", `/tasks/${id}`)));
     };

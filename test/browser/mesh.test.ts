@@ -45,7 +45,7 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
   test("a frozen node is shown as keeping its tasks", async () => {
     const { http } = shown.mesh;
     const id = await shown.mesh.followerId();
-    await waitFor("the node runs a task", async () => {
+    await waitFor("the node is running a task", async () => {
       await http.submit({ type: "sleep", data: { ms: 600_000 } });
       return (await http.workers()).some((one) => one.id === id && one.running > 0);
     });
