@@ -247,7 +247,7 @@ describe("a state machine", () => {
   test("that fails while its snapshot is written can take another one", async () => {
     const leader = await untilLed();
     await load(leader, 150);
-    const failure = new Error("the store went away");
+    const failure = new Error("the store is unavailable");
     leader.machine.snapshotGate = broken(failure);
 
     await expect(leader.node.takeSnapshot()).rejects.toThrow(failure);

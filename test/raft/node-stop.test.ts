@@ -18,7 +18,7 @@ beforeEach(async () => {
 afterEach(() => cluster.stop());
 
 test("pending calls are rejected when the node stops", async () => {
-  // given a leader whose followers are gone
+  // given a leader whose followers have stopped
   const followers = [...cluster.servers.keys()].filter((id) => id !== leader.id);
   const gone = followers.map((id) => cluster.stopServer(id));
   const { node } = leader;

@@ -35,15 +35,15 @@ const limits = fc.record({
 
 describe("a rate limit", () => {
   test.each([
-    ["10 a second, one at a time", { count: 10, perMs: 1_000, burst: 1 }, 10],
+    ["10 per second, with a burst of 1", { count: 10, perMs: 1_000, burst: 1 }, 10],
     [
-      "3 in 100 ms, which is no whole number of milliseconds",
+      "3 per 100 ms, which is a fractional interval",
       { count: 3, perMs: 100, burst: 1 },
       30,
     ],
-    ["2,000 a second, faster than the clock", { count: 2_000, perMs: 1_000, burst: 200 }, 2_199],
-    ["1 an hour", { count: 1, perMs: 3_600_000, burst: 1 }, 1],
-    ["5 a second, all 5 at once", { count: 5, perMs: 1_000, burst: 5 }, 9],
+    ["2,000 per second, finer than the clock's resolution", { count: 2_000, perMs: 1_000, burst: 200 }, 2_199],
+    ["1 per hour", { count: 1, perMs: 3_600_000, burst: 1 }, 1],
+    ["5 per second, with a burst of 5", { count: 5, perMs: 1_000, burst: 5 }, 9],
   ])("allows the expected starts in its first second: %s", (_what, limit, expected) => {
     const starts = startsOf(limit, milliseconds(NOW_MS, NOW_MS + 1_000));
 

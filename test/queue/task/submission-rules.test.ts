@@ -165,17 +165,17 @@ describe("the outcome of an attempt", () => {
     ending.kind === "finish" ? ending.finish.outcome?.$case : AttemptOutcome[ending.release.reason];
 
   test.each([
-    ["a result completes it", runningTask("a", 7), taskReport("a", 7), "completed"],
-    ["a failure brings it back", runningTask("a", 7), failed(true), "retry"],
+    ["a result completes the task", runningTask("a", 7), taskReport("a", 7), "completed"],
+    ["a retryable failure schedules a retry", runningTask("a", 7), failed(true), "retry"],
     [
-      "the last attempt's failure kills it",
+      "a failure of the last attempt makes the task dead",
       runningTask("a", 7, { attempt: 3 }),
       failed(true),
       "dead",
     ],
-    ["one that cannot be helped kills it", runningTask("a", 7), failed(false), "dead"],
+    ["a non-retryable failure makes the task dead", runningTask("a", 7), failed(false), "dead"],
     [
-      "handing it back does not count",
+      "a hand-back does not count as a loss",
       runningTask("a", 7),
       taskReport("a", 7, { $case: "handedBack", value: "no slot" }),
       "HANDED_BACK",
@@ -187,7 +187,7 @@ describe("the outcome of an attempt", () => {
       "LOST",
     ],
     [
-      "an outcome of a later version counts as a loss",
+      "an unknown outcome from a later version counts as a loss",
       runningTask("a", 7),
       { ...taskReport("a", 7), outcome: undefined },
       "LOST",
@@ -200,8 +200,8 @@ describe("the outcome of an attempt", () => {
     ["right", 20, 90, 20, 90],
     ["ahead", 400 * DAY_MS + 20, 400 * DAY_MS + 90, 30, 100],
     ["behind", -400 * DAY_MS + 20, -400 * DAY_MS + 90, 0, 70],
-    ["set back while it ran", 20, -60_000, 0, 0],
-    ["set forward while it ran", 20, 400 * DAY_MS, 0, 100],
+    ["set back during the attempt", 20, -60_000, 0, 0],
+    ["set forward during the attempt", 20, 400 * DAY_MS, 0, 100],
   ])(
     "has timestamps within log time if the worker's clock is %s",
     (_clock, started, finished, expectedStart, expectedEnd) => {

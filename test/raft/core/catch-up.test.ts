@@ -7,7 +7,7 @@ import type { CatchUpResponse, Entry, Message } from "../../../src/raft/core/ind
 
 const TERM = 3;
 
-/** A campaigns, and B denies the vote and offers its log. Returns the messages that A then sends. */
+/** Makes A campaign, and makes B deny the vote and offer its log. Returns the messages that A then sends. */
 function refused(server: Server): readonly Message[] {
   server.core.campaign();
   work(server);
@@ -52,7 +52,7 @@ const heartbeat: Message = {
 };
 
 describe("a candidate that was denied a vote because its log is behind", () => {
-  it("asks the voter for the entries after its own", () => {
+  it("requests the entries after its own from the voter", () => {
     const server = start([1, 1], TERM);
     expect(refused(server)).toMatchObject([
       { kind: "catch-up-request", to: B, term: TERM, prevLogIndex: 2, prevLogTerm: 1 },
@@ -170,14 +170,14 @@ describe("a candidate that was denied a vote because its log is behind", () => {
   });
 
   it.each<[string, Message[]]>([
-    ["follows an entry that it does not have", [answer(2, 2, [entry(3, 3)])]],
-    ["follows another entry than it asked for", [answer(1, 1, [entry(2, 3)])]],
-    ["follows an entry of another term there", [answer(2, 0, [entry(3, 3)])]],
-    ["is another server's", [{ ...answer(2, 1, [entry(3, 3)]), from: C }]],
-    ["comes when it hears from a leader again", [heartbeat, answer(2, 1, [entry(3, 3)])]],
-    ["holds nothing", [answer(2, 1, [])]],
-    ["is of a former term", [{ ...answer(2, 1, [entry(3, 2)]), term: term(TERM - 1) }]],
-    ["points to no entry before", [answer(2, 1, conflict(2, 1))]],
+    ["follows an entry that the candidate does not have", [answer(2, 2, [entry(3, 3)])]],
+    ["follows a different index from the one requested", [answer(1, 1, [entry(2, 3)])]],
+    ["has a different term at the requested index", [answer(2, 0, [entry(3, 3)])]],
+    ["comes from another server", [{ ...answer(2, 1, [entry(3, 3)]), from: C }]],
+    ["arrives after a leader's heartbeat", [heartbeat, answer(2, 1, [entry(3, 3)])]],
+    ["has no entries", [answer(2, 1, [])]],
+    ["is from an earlier term", [{ ...answer(2, 1, [entry(3, 2)]), term: term(TERM - 1) }]],
+    ["has a conflict hint that does not move backward", [answer(2, 1, conflict(2, 1))]],
   ])("ignores a response that %s", (_, messages) => {
     const server = start([1, 1], TERM);
     refused(server);

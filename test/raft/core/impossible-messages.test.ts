@@ -57,14 +57,14 @@ describe("a server stops", () => {
       [append({ prevLogIndex: logIndex(1), prevLogTerm: term(1), entries: [entry(2, 2)] })],
     ],
     [
-      "when an append follows a committed entry of another term",
+      "when an append's previous entry conflicts with a committed entry",
       [append({ prevLogIndex: logIndex(2), prevLogTerm: term(2), entries: [entry(3, 2)] })],
     ],
     ["when an append has a gap", [append({ entries: [entry(5, 3)] })]],
-    ["when the terms of an append go back", [append({ entries: [entry(4, 1)] })]],
+    ["when the terms in an append decrease", [append({ entries: [entry(4, 1)] })]],
     ["when two servers lead in one term", [append({}), append({ from: C })]],
     [
-      "when it lacks what it acknowledged",
+      "when its log lacks an entry that it acknowledged",
       [
         {
           kind: "heartbeat",
@@ -94,17 +94,17 @@ describe("a server stops", () => {
 describe("a server continues", () => {
   it.each<[string, Message]>([
     ["when a message is for another server", { ...append({}), to: C }],
-    ["when an append is from a former term", append({ term: term(2) })],
+    ["when an append is from an earlier term", append({ term: term(2) })],
     [
-      "when an append repeats what is committed",
+      "when an append repeats committed entries",
       append({ prevLogIndex: logIndex(0), prevLogTerm: term(0), entries: [entry(1, 1)] }),
     ],
     [
-      "when an append lies beyond its log",
+      "when an append starts beyond the end of its log",
       append({ prevLogIndex: logIndex(9), prevLogTerm: term(3) }),
     ],
     [
-      "when an answer comes that it does not wait for",
+      "when it receives an unexpected append response",
       {
         kind: "append-response",
         from: B,
@@ -114,7 +114,7 @@ describe("a server continues", () => {
       },
     ],
     [
-      "when a vote comes that it did not ask for",
+      "when it receives a vote that it did not request",
       {
         kind: "vote-response",
         from: B,
@@ -126,7 +126,7 @@ describe("a server continues", () => {
       },
     ],
     [
-      "when a log comes that it did not ask for",
+      "when it receives catch-up entries that it did not request",
       {
         kind: "catch-up-response",
         from: B,
@@ -138,7 +138,7 @@ describe("a server continues", () => {
       },
     ],
     [
-      "when a read is answered that it did not ask for",
+      "when it receives a read index that it did not request",
       {
         kind: "read-index-response",
         from: B,

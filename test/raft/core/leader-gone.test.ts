@@ -95,7 +95,7 @@ describe("a leader that has exited", () => {
   });
 });
 
-describe("a live leader that is reported as gone", () => {
+describe("a live leader that is falsely reported to have exited", () => {
   it("stays leader, whichever servers get the report and however often", () => {
     const told = fc.array(fc.record({ id: fc.constantFrom(SECOND, THIRD), ticks: fc.nat(3) }), {
       maxLength: 60,

@@ -69,13 +69,13 @@ describe("a change", () => {
   const remove = (name: string): MemberChange => ({ kind: "remove", id: nodeId(name) });
 
   it.each<[string, MemberChange[], string]>([
-    ["a voter more", [add("D")], "ABCD|ABC|L|"],
+    ["an added voter", [add("D")], "ABCD|ABC|L|"],
     ["a promoted learner", [add("L")], "ABCL|ABC||"],
-    ["a voter less", [remove("A")], "BC|ABC|L|"],
+    ["a removed voter", [remove("A")], "BC|ABC|L|"],
     ["a demoted voter", [learn("B")], "AC|ABC|L|B"],
-    ["several at once", [add("D"), add("L"), remove("A"), learn("B")], "CDL|ABC||B"],
-    ["a learner more, which needs no joint step", [learn("M")], "ABC||LM|"],
-    ["a learner less", [remove("L")], "ABC|||"],
+    ["several changes at once", [add("D"), add("L"), remove("A"), learn("B")], "CDL|ABC||B"],
+    ["an added learner, which needs no joint consensus", [learn("M")], "ABC||LM|"],
+    ["a removed learner", [remove("L")], "ABC|||"],
   ])("handles %s", (_, changes, expected) => {
     const changed = changeMembership(from, changes);
     expect(typeof changed === "string" ? changed : names(changed)).toBe(expected);

@@ -85,35 +85,35 @@ describe("a message", () => {
   );
 
   test.each<[string, Message]>([
-    ["a term that is past all counting", { ...SOUND.vote, term: term(2 ** 52) }],
-    ["a last entry of a later term", { ...SOUND.vote, lastLogTerm: term(6) }],
-    ["a place before the log with a term", { ...SOUND.vote, lastLogIndex: logIndex(0) }],
-    ["entries past all counting", { ...SOUND.append, prevLogIndex: logIndex(2 ** 48) }],
-    ["an entry of a term before the last", withEntry({ term: term(3) })],
-    ["an entry of a term to come", withEntry({ term: term(6) })],
-    ["an entry of no term", { ...withEntry({ term: term(0) }), ...{ prevLogTerm: term(0) } }],
+    ["a term that is out of range", { ...SOUND.vote, term: term(2 ** 52) }],
+    ["a last entry from a later term", { ...SOUND.vote, lastLogTerm: term(6) }],
+    ["a nonzero term at index 0", { ...SOUND.vote, lastLogIndex: logIndex(0) }],
+    ["an index that is out of range", { ...SOUND.append, prevLogIndex: logIndex(2 ** 48) }],
+    ["an entry whose term is lower than the previous entry's", withEntry({ term: term(3) })],
+    ["an entry from a future term", withEntry({ term: term(6) })],
+    ["an entry with term 0", { ...withEntry({ term: term(0) }), ...{ prevLogTerm: term(0) } }],
     ["a noop with data", withEntry({ kind: "noop", data: new Uint8Array(1) })],
-    ["a configuration that is no JSON", withEntry({ kind: "membership", data: textBytes("{") })],
+    ["a configuration that is not valid JSON", withEntry({ kind: "membership", data: textBytes("{") })],
     [
-      "a configuration of nobody",
+      "an empty configuration",
       withEntry({ kind: "membership", data: encodeMembership(emptyMembership) }),
     ],
     [
-      "a configuration that has a voter twice",
+      "a configuration with a duplicate voter",
       withEntry({
         kind: "membership",
         data: encodeMembership({ ...membership, voters: [...voters, ...voters] }),
       }),
     ],
     [
-      "a hint past all counting",
+      "a hint with an index but no term",
       { ...SOUND.rejection, result: { ...SOUND.rejection.result, hintIndex: logIndex(1) } },
     ],
-    ["a priority that there is not", { ...SOUND.willing, leadershipPriority: 11 }],
-    ["more bytes than the snapshot", withMeta({ sizeBytes: 3 })],
-    ["an end before the end", withMeta({ sizeBytes: 5 })],
-    ["a snapshot of nothing", withMeta({ index: logIndex(0) })],
-    ["a snapshot of nobody", withMeta({ membership: emptyMembership })],
+    ["a priority that is out of range", { ...SOUND.willing, leadershipPriority: 11 }],
+    ["a chunk that exceeds the snapshot's size", withMeta({ sizeBytes: 3 })],
+    ["a last chunk that ends before the snapshot does", withMeta({ sizeBytes: 5 })],
+    ["a snapshot at index 0", withMeta({ index: logIndex(0) })],
+    ["a snapshot with an empty configuration", withMeta({ membership: emptyMembership })],
   ])("with %s is invalid", (_what, message) => {
     expect(flawOf(message)).toEqual(expect.any(String));
   });

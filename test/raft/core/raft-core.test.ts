@@ -48,9 +48,9 @@ const bytes = (text: string) => new TextEncoder().encode(text);
 
 describe("a core", () => {
   it.each<[string, Partial<RaftCoreOptions>]>([
-    ["no heartbeat between elections", { electionTicks: 3, heartbeatTicks: 3 }],
-    ["an empty window", { maxInflightMessages: 0 }],
-    ["a priority beyond the scale", { leadershipPriority: 11 }],
+    ["a heartbeat interval as long as the election timeout", { electionTicks: 3, heartbeatTicks: 3 }],
+    ["an in-flight window of zero", { maxInflightMessages: 0 }],
+    ["a priority that is out of range", { leadershipPriority: 11 }],
     ["a log that is ahead of the term on disk", { log: logOf(2), hardState: stateAt(1) }],
     ["an applied index past the log", { applied: logIndex(1) }],
   ])("rejects options with %s", (_, change) => {

@@ -61,7 +61,7 @@ it("a leader transfers leadership if its disk stalls", () => {
   expect(handsOver(sent)).toBe(true);
 });
 
-it("a leader stays if its followers acknowledge nothing either", () => {
+it("a leader keeps leadership if its followers acknowledge nothing either", () => {
   const server = startLeader();
 
   const sent = passTime(server, 4 * ELECTION_TICKS, ["heartbeat"]);
@@ -70,7 +70,7 @@ it("a leader stays if its followers acknowledge nothing either", () => {
   expect(server.core.status().role).toBe("leader");
 });
 
-it("a leader stays if its disk is slow but makes progress", () => {
+it("a leader keeps leadership if its disk is slow but makes progress", () => {
   const server = startLeader();
   const sent: Message[] = [];
   for (let write = 0; write < 6; write += 1) {

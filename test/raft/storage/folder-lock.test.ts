@@ -1,5 +1,5 @@
 // Tests that only one process uses a data folder: across containers, across hosts that share a volume, and when
-// the holder is frozen for longer than the lock timeout.
+// the owner is frozen for longer than the lock timeout.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { readdir, readFile, rm, utimes, writeFile } from "node:fs/promises";
@@ -39,7 +39,7 @@ async function ownLockFile(dir: string): Promise<string> {
 class Opener {
   readonly #lines: AsyncIterator<string>;
   private constructor(readonly child: ChildProcess) {
-    if (child.stdout === null) throw new Error("a child has an output");
+    if (child.stdout === null) throw new Error("the child has no stdout");
     this.#lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
     onTestFinished(() => void child.kill("SIGKILL"));
   }
@@ -75,7 +75,7 @@ class Opener {
 }
 
 describe("a data folder", () => {
-  test("cannot be opened while another host renews its lock, and the error names the holder", async () => {
+  test("cannot be opened while another host renews its lock, and the error names the owner", async () => {
     const dir = await newFolder();
     await openNew(dir).then((storage) => storage.close());
     const file = await lockOfAnotherHost(dir);
@@ -208,7 +208,7 @@ describe("a process", () => {
   });
 
   test.skipIf(!mayUnshare)(
-    "in another container is locked out until the holder dies (needs `unshare --pid`, as root)",
+    "in another container is locked out until the owner dies (needs `unshare --pid`, as root)",
     async () => {
       const dir = await newFolder();
       await openNew(dir).then((storage) => storage.close());
