@@ -66,7 +66,7 @@ describe("with 30 ticks of slack and an election timeout of 10", () => {
     expect(ticksUntil(follower(), campaigns)).toBe(40);
   });
 
-  test("a follower does not wait for a leader whose process is gone", () => {
+  test("a follower does not wait for a leader whose process has exited", () => {
     const server = follower();
     server.core.reportGone(B);
     expect(ticksUntil(server, campaigns)).toBe(2);

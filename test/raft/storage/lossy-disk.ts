@@ -36,7 +36,7 @@ export class LossyDisk implements FileSystem {
 
   /** @throws PowerLoss */
   step(): void {
-    if (this.stepsLeft <= 0) throw new PowerLoss("the power is gone");
+    if (this.stepsLeft <= 0) throw new PowerLoss("simulated power loss");
     this.stepsLeft -= 1;
   }
 

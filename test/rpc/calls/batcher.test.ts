@@ -90,7 +90,7 @@ test("the items of an aborted caller are not sent", async () => {
   expect(await outcomes).toEqual([{ $case: "failed", error: "left" }]);
 });
 
-test("there is room again once the waiting items fit the credit", async () => {
+test("the batcher has capacity again once the waiting items fit the credit", async () => {
   const { batcher, settle } = setUp();
   const hasRoom = vi.fn();
   void batcher.add(numbers(700));

@@ -117,7 +117,7 @@ const ofOldNode: Way = (leader) => (request) => leader({ ...request, brief: unde
 /** A scoped caller that may submit but not read payloads. */
 const narrowed: Way = (leader) => async (request) => {
   const caller = new NarrowCaller({ queues: "all", payloads: new Set(["mails"]) }, () =>
-    Promise.reject(new Error("no task is looked for")),
+    Promise.reject(new Error("unexpected task lookup")),
   );
   const { submitTasks } = TASK_RULES;
   const ask = (_method: string, asked: unknown): unknown => leader(asked as SubmitTasksRequest);

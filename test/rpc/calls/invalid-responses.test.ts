@@ -37,15 +37,15 @@ const [first = "", second = "", third = ""] = IDS;
 const unknown = "outcome_unknown";
 
 test.each<[string, readonly Outcome[], readonly string[]]>([
-  ["the likeness of one before", [submitted(first), like(0), like(0)], [first, second, third]],
-  ["the likeness of itself", [submitted(first), like(1), like(0)], [first, unknown, third]],
-  ["that of a later one", [like(2), submitted(second), submitted(third)], [unknown, second, third]],
-  ["that of none", [submitted(first), like(3), like(2 ** 32 - 1)], [first, unknown, unknown]],
-  ["that of a likeness", [submitted(first), like(0), like(1)], [first, second, unknown]],
-  ["that of a refusal", [refused, like(0), submitted(third)], ["gone", unknown, third]],
-  ["that of an old task", [submitted(first, false), like(0), like(0)], [first, unknown, unknown]],
+  ["a reference to an earlier result", [submitted(first), like(0), like(0)], [first, second, third]],
+  ["a reference to itself", [submitted(first), like(1), like(0)], [first, unknown, third]],
+  ["a reference to a later result", [like(2), submitted(second), submitted(third)], [unknown, second, third]],
+  ["a reference that is out of range", [submitted(first), like(3), like(2 ** 32 - 1)], [first, unknown, unknown]],
+  ["a reference to another reference", [submitted(first), like(0), like(1)], [first, second, unknown]],
+  ["a reference to a rejection", [refused, like(0), submitted(third)], ["gone", unknown, third]],
+  ["a reference to a task that already existed", [submitted(first, false), like(0), like(0)], [first, unknown, unknown]],
   ["no task", [submitted(undefined), like(0), submitted(third)], [unknown, unknown, third]],
-  ["somebody else's", [submitted(ulid()), submitted(ulid(), false)], [unknown, unknown, unknown]],
+  ["tasks with other ids", [submitted(ulid()), submitted(ulid(), false)], [unknown, unknown, unknown]],
   ["nothing", [undefined], [unknown, unknown, unknown]],
 ])("a submission whose response has %s", async (_what, outcomes, expected) => {
   expect(await told(outcomes)).toEqual(expected);

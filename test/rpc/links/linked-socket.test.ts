@@ -53,7 +53,7 @@ async function connection(): Promise<{ socket: LinkedSocket; received: () => str
   let text = "";
   socket.on("data", (chunk: Buffer) => (text += chunk.toString()));
   await once(socket, "connect");
-  await waitFor("it is accepted", () => accepted.length > 0);
+  await waitFor("the server has accepted the connection", () => accepted.length > 0);
   return { socket, received: () => text };
 }
 const cut = (from: string, to: string): void => table.set({ ...noImpairment(from, to), cut: true });
@@ -89,7 +89,7 @@ describe("a link without a rule", () => {
     for (const piece of pieces) socket.write(piece);
     socket.end();
 
-    await waitFor("all has come", () => heard === pieces.join(""));
+    await waitFor("the server has received every write", () => heard === pieces.join(""));
   });
 });
 
@@ -105,7 +105,7 @@ describe("a cut", () => {
     expect([heard, received(), socket.destroyed]).toEqual(["", "", false]);
 
     table.heal();
-    await waitFor("it has come", () => heard === "one two three" && received() === "back");
+    await waitFor("both ends have received the stalled data", () => heard === "one two three" && received() === "back");
   });
 
   test("in one direction does not affect the other", async () => {
@@ -115,7 +115,7 @@ describe("a cut", () => {
     socket.write("lost for now");
     accepted[0]?.write("arrives");
 
-    await waitFor("the open direction passes", () => received() === "arrives");
+    await waitFor("data arrives in the open direction", () => received() === "arrives");
     expect(heard).toBe("");
   });
 
@@ -143,7 +143,7 @@ describe("a cut", () => {
     expect(peer?.destroyed).toBe(false);
 
     table.heal();
-    await waitFor("the peer is told", () => peer?.destroyed === true);
+    await waitFor("the peer's socket is closed", () => peer?.destroyed === true);
     expect(heard).toBe("");
   });
 
@@ -155,7 +155,7 @@ describe("a cut", () => {
     expect(socket.destroyed).toBe(false);
 
     table.heal();
-    await waitFor("it is told", () => socket.destroyed);
+    await waitFor("the local socket is closed", () => socket.destroyed);
   });
 
   test("applies backpressure, because the link buffers a limited amount", async () => {
@@ -177,7 +177,7 @@ describe("a cut", () => {
     socket.write("late");
     expect(table.rules()).toHaveLength(1);
 
-    await waitFor("it has come", () => heard === "late");
+    await waitFor("the server has received the stalled data", () => heard === "late");
     expect(table.rules()).toEqual([]);
   });
 });
@@ -190,7 +190,7 @@ describe("a slow link", () => {
 
     for (let at = 0; at < 10; at += 1) socket.write(`${at}`);
 
-    await waitFor("it has come", () => heard === "0123456789");
+    await waitFor("the server has received the delayed data", () => heard === "0123456789");
     expect(performance.now() - sentAtMs).toBeGreaterThanOrEqual(30);
   });
 
@@ -201,7 +201,7 @@ describe("a slow link", () => {
 
     socket.write("x".repeat(1_000));
 
-    await waitFor("it has come", () => heard.length === 1_000);
+    await waitFor("the server has received the throttled data", () => heard.length === 1_000);
     expect(performance.now() - sentAtMs).toBeGreaterThanOrEqual(99);
   });
 });
@@ -230,7 +230,7 @@ describe("a lossy link", () => {
 
     for (let at = 0; at < 6; at += 1) socket.write(`${at}`);
 
-    await waitFor("all has come", () => heard === "012345");
+    await waitFor("the server has received every write", () => heard === "012345");
   });
 });
 

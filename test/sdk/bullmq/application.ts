@@ -22,7 +22,7 @@ export class Application {
   readonly errors: string[] = [];
   readonly #open: { close(): Promise<void> }[] = [];
 
-  /** @param name of the queue that is used unless another is given */
+  /** @param name the default queue name */
   constructor(
     readonly name: string,
     readonly connection: { readonly host: string; readonly port: number },
@@ -44,7 +44,8 @@ export class Application {
   async events(): Promise<QueueEvents> {
     const events = this.#own(new QueueEvents(this.name, this.#with({})));
     await events.waitUntilReady();
-    // Redis reads from the moment of its first read, which `waitUntilReady` does not wait for.
+    // On Redis, events are delivered only from the first read onwards, and `waitUntilReady` does not wait for
+    // that read.
     const queue = this.queue();
     let isListening = false;
     events.once("cleaned", () => (isListening = true));
@@ -78,14 +79,14 @@ export class Application {
   }
 }
 
-/** A promise that the test resolves. */
+/** Returns a promise and the function that resolves it. */
 export function gate(): { readonly opened: Promise<void>; readonly open: () => void } {
   let open = (): void => undefined;
   const opened = new Promise<void>((resolve) => (open = resolve));
   return { opened, open };
 }
 
-/** The message of a rejection, or the value. */
+/** Resolves to the call's value, or to its error message if it rejects. */
 export function outcomeOf(call: Promise<unknown>): Promise<unknown> {
   return call.catch((error: unknown) => (error as Error).message);
 }
@@ -105,7 +106,7 @@ export async function untilCounts(
   });
 }
 
-/** What an application can read from a stored job, without the values of clocks and stacks. */
+/** Returns what an application can read from a stored job, without timestamps and stack frames. */
 export async function viewOf(queue: TestQueue, id: string | undefined): Promise<unknown> {
   const job = await queue.getJob(id ?? "");
   if (job === undefined) return undefined;

@@ -73,7 +73,7 @@ async function observe(program: Program, app: Application): Promise<object> {
   return observed;
 }
 
-describe("on a mesh as on Redis", () => {
+describe("a program behaves the same on a mesh as on Redis", () => {
   for (const [at, program] of PROGRAMS.entries()) {
     test(program.title, async () => {
       setDefaultBackendFactory(undefined);
@@ -164,7 +164,7 @@ describe("only on a mesh", () => {
     expect(resumed.toSorted()).toEqual(["a", "b", "c"].map((name) => [name, 0, 1]));
   });
 
-  test("delays are right under fake timers and a clock that is an hour behind", async () => {
+  test("delays are correct under fake timers and a clock that is an hour behind", async () => {
     const script = fileURLToPath(new URL("faked-clock.mjs", import.meta.url));
     const options = JSON.stringify(backendOptions());
 
@@ -219,7 +219,7 @@ describe("only on a mesh", () => {
     expect(processed).toEqual([]);
   });
 
-  // Last, because it leaves the mesh with two nodes.
+  // This test must run last, because it leaves the mesh with two nodes.
   test("the loss of the leader loses and duplicates no job", async () => {
     const app = onMesh("failover");
     const [queue, events] = [app.queue(), await app.events()];

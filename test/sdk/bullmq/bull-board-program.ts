@@ -9,7 +9,7 @@ import type {
 import { HOUR_MS, type TestQueue, untilCounts } from "./application.js";
 import type { Program } from "./program.js";
 
-/** Values of clocks and stacks. */
+/** Keys whose values differ between runs: times and stack traces. */
 const VARYING = /^(timestamp|processedOn|finishedOn|stacktrace|delay)$/;
 
 interface Request {

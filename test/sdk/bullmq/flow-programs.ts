@@ -3,7 +3,7 @@ import { type JobNode, WaitingChildrenError } from "bullmq";
 import { untilCounts, viewOf } from "./application.js";
 import type { Program } from "./program.js";
 
-/** A tree's names, with siblings sorted because Redis keeps them in a set. */
+/** Formats a tree's job names. Siblings are sorted, because Redis keeps them in a set. */
 function outline({ job, children = [] }: JobNode): string {
   return `${job.name}(${children.map(outline).toSorted().join(" ")})`;
 }
@@ -55,7 +55,7 @@ export const FLOW_PROGRAMS: readonly Program[] = [
     },
   },
   {
-    title: "a failed child blocks, fails or releases its parent, as its options say",
+    title: "a failed child blocks, fails or releases its parent, depending on its options",
     async run(app) {
       const [queueName, queue] = [app.name, app.queue()];
       const policies = {

@@ -78,7 +78,7 @@ export const IMPLICIT_PROGRAMS: readonly Program[] = [
     expected: { completed: ["parent"] },
   },
   {
-    title: "a result may have half a character, deep nesting or a large number",
+    title: "a result may contain an unpaired surrogate, deep nesting or a large number",
     async run(app) {
       const [queue, events] = [app.queue(), await app.events()];
       const deep: unknown = JSON.parse(`${"[".repeat(150)}${"]".repeat(150)}`);

@@ -129,7 +129,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       const worker = app.worker(failIfAsked);
       await untilCounts(queue, { completed: 1, failed: 1 });
       await worker.close();
-      // On a mesh, a worker that has run short jobs takes more ahead of time, which count as active.
+      // On a mesh, a worker that has run short jobs prefetches more, and those count as active.
       const busy = await queue.add("busy", {});
       const started = gate();
       app.worker(() => new Promise(started.open));

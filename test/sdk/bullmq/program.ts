@@ -3,8 +3,8 @@ import type { Application } from "./application.js";
 
 export interface Program {
   readonly title: string;
-  /** Returns what it observed, all of which must be equal on Redis and on a mesh. */
+  /** Returns the program's observations, which must be equal on Redis and on a mesh. */
   run(app: Application): Promise<object>;
-  /** The part of the observation that shows that the program did what its title says. */
+  /** The subset of the observations that confirms the behaviour in the title. */
   readonly expected: object;
 }

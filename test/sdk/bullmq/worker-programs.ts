@@ -29,7 +29,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
     expected: { job: { returnvalue: { hasTimestamp: true, hasWaited: true } } },
   },
   {
-    title: "a job is retried with exponential backoff, fails, and can be retried by hand",
+    title: "a job is retried with exponential backoff, fails, and can be retried manually",
     async run(app) {
       const queue = app.queue();
       const backoff = { type: "exponential", delay: 80 };
@@ -107,7 +107,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
     },
   },
   {
-    title: "QueueEvents reports each job's life, and waitUntilFinished its outcome",
+    title: "QueueEvents reports each job's lifecycle, and waitUntilFinished returns its outcome",
     async run(app) {
       const [queue, events] = [app.queue(), await app.events()];
       const seen: Record<string, unknown[]> = { good: [], bad: [], dropped: [] };
@@ -228,7 +228,7 @@ export const WORKER_PROGRAMS: readonly Program[] = [
       await waitFor("one job has started", () => started.length === 1);
       worker.concurrency = 3;
       first.open();
-      await waitFor("three more have started", () => started.length === 4);
+      await waitFor("three more jobs have started", () => started.length === 4);
       await untilCounts(queue, { completed: 1, active: 3, waiting: 1 });
       const resized = started.toSorted();
       rest.open();
