@@ -51,7 +51,7 @@ export async function directoryOf(
 }
 
 /**
- * Runs the checks that need no further module.
+ * Runs the checks that need no on-demand module.
  * @throws RefusedError "invalid_field"
  */
 export function checkPlace({ nodes, gateway, registry }: MeshPlace): void {

@@ -173,7 +173,7 @@ export class Schedules<Types extends TaskTypes> {
   }
 
   /**
-   * Puts an application's schedules and deletes the other schedules of that owner, all or nothing.
+   * Creates or replaces an application's schedules and deletes the other schedules of that owner, atomically.
    *
    * @throws RefusedError "invalid_field" if a name belongs to a schedule with another owner or none
    */
@@ -249,7 +249,7 @@ export class Schedules<Types extends TaskTypes> {
   }
 
   /**
-   * Ends any pause. Occurrences that fell within it are not submitted.
+   * Resumes a paused schedule. Occurrences that were due during the pause are not submitted.
    *
    * @throws RefusedError "not_found" if the schedule does not exist
    */

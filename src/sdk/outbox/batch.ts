@@ -78,7 +78,10 @@ export class Batch {
     }
   }
 
-  /** A concurrency key is only a line if its queue is ordered. The mesh is asked only if it matters. */
+  /**
+   * A concurrency key is a line only if its queue is ordered. The mesh is queried only for queues in which rows
+   * share a key.
+   */
   async #releaseUnorderedKeys(blockers: readonly Blocker[]): Promise<void> {
     const seen = new Set(blockers.map(({ line }) => line));
     const contested = new Set<string>();
@@ -158,7 +161,8 @@ export class Batch {
     if (code === "gone") this.verdicts.set(item.row, RELAYED);
     else if (code === "invalid_field" || code === "body_too_large")
       this.verdicts.set(item.row, { status: "rejected", error: reason });
-    // A deploy can make it valid without a change to the row: a new worker, permission or mesh version.
+    // A deploy can make the row valid without changing it, by adding a worker or a permission or by raising the
+    // mesh version.
     else this.#hold(item, reason);
   }
 

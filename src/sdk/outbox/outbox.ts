@@ -38,7 +38,7 @@ export interface Outbox<Types extends TaskTypes = TaskTypes> {
   submitMany(transaction: Transaction, tasks: readonly Submission<Types>[]): Promise<string[]>;
 }
 
-/** Valid defaults. The real ones, and the size limit, are settings of the mesh. */
+/** Placeholder defaults for validation. The real defaults and the size limit are settings of the mesh. */
 const ANY_MESH: SubmissionDefaults = {
   maxAttempts: 1,
   backoff: { type: BackoffType.FIXED, delayMs: 1, maxMs: 1, jitter: 0 },

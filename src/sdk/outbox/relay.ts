@@ -14,7 +14,7 @@ export const MESH_RETRY_MS = 5_000;
 const FIRST_POLL_MS = 5;
 const POLL_GROWTH = 3;
 const RETRY_MS = { min: 100, max: 2_000 } as const;
-/** The pause after a pass over the waiting rows grows with the time that it took. */
+/** The delay after a pass over the waiting rows grows with the time that the pass took. */
 const SWEEP_PAUSE = { minMs: 1_000, maxMs: 30_000, factor: 10 } as const;
 const FIRST_SEQ = "0";
 
@@ -182,7 +182,7 @@ export class RunningRelay {
     return isNotified;
   }
 
-  /** @param isIdle whether a notification ends the pause */
+  /** @param isIdle whether a notification interrupts the sleep */
   async #sleep(ms: number, isIdle: boolean): Promise<void> {
     if (this.#isStopping) return;
     let timer: NodeJS.Timeout | undefined;

@@ -19,9 +19,12 @@ export interface Row {
   readonly data: string;
   readonly options: string;
   readonly bytes: number;
-  /** By the database's clock. */
+  /** The row's age by the database's clock. */
   readonly ageMs: number;
-  /** Rows that share a line must reach the mesh in order. A row's ID is also a line. */
+  /**
+   * A line is a sequence of rows that must reach the mesh in order. These are the lines of the row's
+   * concurrency key and debounce key. A row's ID is also a line.
+   */
   readonly keyLine: string | null;
   readonly debounceLine: string | null;
 }
@@ -46,8 +49,9 @@ export interface Backlog {
 const KEY_LINE = `'key ' || coalesce(nullif(options->>'queue', ''), '${DEFAULT_QUEUE}') || ' ' || (options->>'concurrencyKey')`;
 const DEBOUNCE_LINE = `'debounce ' || type || ' ' || (options#>>'{debounce,key}')`;
 
-// The idle timeout frees the lock of a frozen relay. A commit that a crash loses only causes a resend,
-// so it need not wait for the disk. The table's statistics are always stale, so plans are pinned to its indexes.
+// The idle timeout releases the lock of a frozen relay. A commit that is lost in a crash only causes a resend,
+// so it need not wait for the disk. The table's statistics are always stale, so the planner is forced to use
+// its indexes.
 const BEGIN = `BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL statement_timeout = '20s';
 SET LOCAL synchronous_commit = off;

@@ -165,7 +165,9 @@ class FakeChildren {
   readonly submitted: SubmittedChild[] = [];
   readonly #outcomes: readonly Partial<TaskResult>[];
   readonly #descendants: readonly Partial<TaskResult>[];
-  /** By identity, so that a second attempt does not count its children again. */
+  /**
+   * The type of each child, keyed by its identity, so that a second attempt does not count its children again.
+   */
   readonly #types = new Map<string, string>();
   /** The IDs of this attempt's children, and of those that precede the current replay. */
   readonly #ids = new Map<string, string>();

@@ -43,7 +43,7 @@ export class HandlerRunner {
       reportsTimes: true,
       onFinished: ({ number, assignment }) => {
         this.#aborted.delete(number);
-        // The other thread must stop the timeout before the next handler can block.
+        // The connection thread must cancel the timeout before the next handler can block this thread.
         if (assignment.timeoutMs > 0) outbox.flush();
         if (this.#runner.running.size === 0) this.#onIdle?.();
         this.resume();
@@ -71,7 +71,7 @@ export class HandlerRunner {
     this.resume();
   }
 
-  /** Only a prefetched task has a start limit. Any other could wait for a slot indefinitely. */
+  /** Only a prefetched task has a start deadline. Any other task could wait for a slot indefinitely. */
   #accepts({ assignment }: Assign): boolean {
     if (this.#capacity.isPaused) return false;
     if (!this.#hasShrunk || assignment.startByMs !== undefined) return true;
@@ -112,7 +112,8 @@ export class HandlerRunner {
     if (this.#freeSlots <= 0) return;
     for (const [number, assign] of this.#runner.waiting) {
       if (!this.#runner.mayStart) return;
-      // Nothing may overtake a late task. The other thread is about to recall it, and then sends a ping.
+      // Nothing may overtake a task that has missed its start deadline. The connection thread is about to
+      // recall it, and then sends a ping.
       if (isLate(assign.assignment) && number > this.#options.cell.prefetchedThrough) return;
       if (this.#start(assign)) return;
     }

@@ -75,7 +75,7 @@ export class MemorySteps implements StepStore {
       value,
       position,
       fence: 1,
-      // After everything that has finished, as in a mesh.
+      // The step starts after every step that has finished, as in a mesh.
       startedAtMs: this.#nowMs + 1,
       status: StepStatus.COMPLETED,
       finishedAtMs: this.#nowMs,

@@ -52,7 +52,7 @@ export interface MeshLinkListener {
   readonly refused: (message: string) => void;
   /** The thread exited unexpectedly. Running attempts have been aborted. */
   readonly failed: (error: unknown) => void;
-  /** A run that this link started needs its task back, and the thread has exited. */
+  /** A suspended run that this link started needs to be woken, but the thread has exited. */
   readonly wokeLate: (run: SuspendedRun) => void;
 }
 
@@ -125,14 +125,14 @@ export class MeshLink {
   async stop(graceMs: number): Promise<void> {
     if (!this.#stopping) this.#send([{ kind: "stop", graceMs }]);
     this.#stopping = true;
-    // A step may be about to start, so this cannot wait for the other thread.
+    // A step may be about to start, so drain now instead of waiting for the connection thread.
     this.#runner.take({ kind: "drain" });
     await this.#ended;
     await this.#runner.idle(CLEANUP_MS);
   }
 
   setCapacity(capacity: Capacity): void {
-    // First, so that the leader does not assign the returned tasks here again.
+    // Send this first, so that the leader does not assign the returned tasks here again.
     this.#send([{ kind: "capacity", capacity }]);
     this.#runner.setCapacity(capacity);
   }

@@ -210,7 +210,7 @@ export interface Lane {
   /** Empty means all. */
   readonly queues: readonly string[];
   readonly slots: number;
-  /** If it has the fallback handler: the types of the other lanes. */
+  /** Set if the lane has the fallback handler. It lists the types of the other lanes. */
   readonly fallbackExcept?: readonly string[] | undefined;
 }
 

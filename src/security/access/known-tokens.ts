@@ -101,7 +101,7 @@ export class KnownTokens {
   /** Like `holderOfSession`, with the rate limit of `holderAt`. */
   holderOfSessionAt(address: () => string, text: string): Principal {
     const known = this.#file.current.get(parseSession(text)?.id ?? "");
-    // The session ended with its token. Always report that to the page, however often it asks.
+    // The session's token no longer exists. Always report that to the dashboard, however often it polls.
     if (known === undefined) return this.holderOfSession(text);
     return this.#judged(address, text, known, () => this.holderOfSession(text));
   }

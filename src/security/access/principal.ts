@@ -42,7 +42,7 @@ const BY_CERTIFICATE: Readonly<Record<CertifiedIdentity["role"], readonly Grant[
   client: [{ role: "admin" }],
 };
 
-/** An unknown caller is told how to get a client certificate. */
+/** The identity that an error message suggests to a caller that has none. */
 const CLIENT = { role: "client", name: "client" } as const;
 
 /**

@@ -80,7 +80,7 @@ export class MeshWorker {
   #capacity: Capacity;
   #draining = false;
   #nodeIgnoresStuck = false;
-  /** As of the last hello. */
+  /** The availability that the last hello announced. */
   #announced: Availability | undefined;
   #stuckLoggedAtMs = Number.NEGATIVE_INFINITY;
 
@@ -140,7 +140,7 @@ export class MeshWorker {
     this.#stream.start();
   }
 
-  /** The application's thread has already applied it. */
+  /** The application's thread has already applied the new capacity. */
   setCapacity(capacity: Capacity): void {
     this.#capacity = capacity;
     this.#agent?.executor.resize(capacity.slots);
@@ -183,7 +183,10 @@ export class MeshWorker {
     this.#agent?.helloSent();
   }
 
-  /** Both the application's logger and `process.stderr` depend on the blocked thread. */
+  /**
+   * Writes directly to stderr's file descriptor, because the application's logger and `process.stderr` both
+   * depend on the blocked thread.
+   */
   #logStuck(): void {
     const { stuck } = this.#options.application;
     if (stuck === undefined || performance.now() - this.#stuckLoggedAtMs < STUCK_LOG_INTERVAL_MS)

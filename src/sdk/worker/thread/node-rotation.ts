@@ -6,7 +6,7 @@ export class NodeRotation {
   readonly #reached = new Set<string>();
   /** The rest of this round. */
   #round: string[] = [];
-  /** The other addresses that have had their turn. */
+  /** Addresses that have been tried but have never worked. */
   readonly #tried = new Set<string>();
   readonly #offset: number;
 

@@ -59,7 +59,7 @@ const MAX_RESETS_AT_NODE = 6;
 /** Initial backoff after every node has failed. It also doubles. */
 const FIRST_WAIT_MS = 50;
 const MAX_WAIT_MS = 2_000;
-/** Delay between lookups while no node is known. One in `SEARCHES_TOLD` failed lookups is reported. */
+/** Delay between lookups while no node is known. One in `SEARCHES_TOLD` failed lookups is logged. */
 const SEARCH_MS = 200;
 const SEARCHES_TOLD = 50;
 
@@ -93,7 +93,7 @@ interface Tie {
   readonly client: Client;
   channel: LeaderChannel | undefined;
   readonly sinceMs: number;
-  /** Unanswered keepalives by sequence: when each was sent, and `sentBytes` at that time. */
+  /** Unacknowledged keepalives by sequence number: when each was sent, and `sentBytes` at that time. */
   readonly asked: Map<number, { readonly atMs: number; readonly sentBytes: number }>;
   sentBytes: number;
   /** Bytes sent before the latest acknowledged keepalive. */
@@ -283,7 +283,10 @@ export class NodeStream {
     }, stepMs);
   }
 
-  /** How long the messages ahead of the next lease may take. At first, half of the lease is kept to reconnect. */
+  /**
+   * The time allowed for the messages ahead of the next lease. Until a node has timed out, half of the lease is
+   * reserved for reconnecting.
+   */
   #transferMs({ sentBytes, deliveredBytes, incomingBytes }: Tie): number {
     const ms = (sentBytes - deliveredBytes + incomingBytes) / SLOW_LINK_BYTES_PER_MS;
     return this.#silences === 0 ? Math.min(ms, this.#leaseMs / 2) : Math.min(2 * ms, this.#leaseMs);

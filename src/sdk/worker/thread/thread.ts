@@ -1,5 +1,5 @@
-// The connection thread of an external worker. Handlers that block the application thread do not cost it its
-// lease.
+// The connection thread of an external worker. It keeps the lease alive while handlers block the application
+// thread.
 import { randomBytes } from "node:crypto";
 import { type MessagePort, workerData } from "node:worker_threads";
 import { VERSION } from "../../../platform/config/version.js";
