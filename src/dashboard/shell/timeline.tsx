@@ -1,5 +1,5 @@
 // The timeline below every view. It shows the leaders and events of the last ten minutes, and navigates to any
-// moment in them.
+// time in them.
 import type { Happening } from "../../contract/resources/overview.js";
 import { formatClock } from "../pieces/age.js";
 import { doAndTell } from "../pieces/confirm.js";
@@ -127,7 +127,7 @@ function Track({ moment }: { readonly moment: Moment }) {
   );
 }
 
-/** The event before or after the displayed moment. */
+/** The event before or after the displayed time. */
 function next(direction: 1 | -1): Happening | undefined {
   const { history } = shownHistory.value;
   const moment = shownMoment.value;

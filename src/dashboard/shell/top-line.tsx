@@ -1,5 +1,5 @@
-// The status line above every view. It shows the mesh's health and the displayed moment, and warns if the data
-// is stale.
+// The status line above every view. It shows the mesh's health and the displayed time, and warns if the data is
+// stale.
 import type { Frame } from "../../contract/resources/overview.js";
 import type { Moment } from "../state/history.js";
 import { formatClock, formatDuration } from "../pieces/age.js";

@@ -1,5 +1,4 @@
-// Time navigation: pausing at a moment, stepping between events, and playing at a chosen speed until the
-// present.
+// Time navigation: pausing, stepping between events, and playing at a chosen speed until the present.
 import { signal } from "@preact/signals";
 import { addressable } from "./history.js";
 import { chosenMoment, setParams } from "./route.js";
@@ -37,7 +36,7 @@ export function play(fromMs: number, endMs: () => number): void {
   }, STEP_MS);
 }
 
-/** Pauses at a moment. Null returns to the live view. */
+/** Pauses at the given time. Null returns to the live view. */
 export function lookAt(atMs: number | null): void {
   clearInterval(timer);
   playheadMs.value = null;

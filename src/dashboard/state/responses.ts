@@ -26,7 +26,7 @@ let keptChars = 0;
 
 export interface Answer<T> {
   /**
-   * Undefined before the first response, after the resource is deleted, and for a past moment with no cached
+   * Undefined before the first response, after the resource is deleted, and for a past time with no cached
    * response.
    */
   readonly data: T | undefined;
@@ -38,14 +38,14 @@ export interface ResponseOptions {
   /** Minimum interval between calls. Raise it for responses that are expensive or rarely change. */
   readonly pauseMs?: number;
   /**
-   * The latest response also covers earlier times. It is returned for every moment, and the view selects the
-   * relevant part.
+   * The latest response also covers earlier times. It is returned for any displayed time, and the view selects
+   * the relevant part.
    */
   readonly coversPast?: boolean;
 }
 
 /**
- * The response to `GET path` at the displayed moment, refreshed while the component is mounted.
+ * The response to `GET path` at the displayed time, refreshed while the component is mounted.
  * @param path without a leading slash; null makes no call
  * @param options read once
  */
@@ -121,7 +121,7 @@ function keepFresh(
   };
 }
 
-/** Caches a response that was fetched elsewhere, so that `useResponse` can return it for a past moment. */
+/** Caches a response that was fetched elsewhere, so that `useResponse` can return it for a past time. */
 export function keepResponse(
   path: string,
   data: unknown,

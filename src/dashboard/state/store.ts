@@ -68,7 +68,7 @@ export const endMs = computed(() =>
 /** The latest live frame, regardless of what is displayed. Undefined before the first. */
 export const newestFrame = computed<Frame | undefined>(() => (version.value, live.newest));
 
-/** The displayed moment: the present, or a selected time in the past. */
+/** The displayed snapshot: of the present, or of a selected time in the past. */
 export const shownMoment = computed<Moment | undefined>(() => {
   const { history, isRecording } = shownHistory.value;
   const lookedAt = lookedAtMs();

@@ -8,14 +8,20 @@ export function fieldText(fields: FormData, name: string): string {
   return typeof value === "string" ? value.trim() : "";
 }
 
-/** Milliseconds. @throws Error if the text is not a duration */
+/**
+ * Parses a duration into milliseconds.
+ * @throws Error if the text is not a duration
+ */
 export function durationOf(title: string, text: string): number {
   const ms = parseDurationMs(text, "ms");
   if (ms === undefined) throw new Error(`${title} ${DURATION_RULE}.`);
   return ms;
 }
 
-/** Empty text is null. @throws Error if the text is not valid JSON */
+/**
+ * Parses JSON. Empty text means null.
+ * @throws Error if the text is not valid JSON
+ */
 export function jsonOf(field: string, text: string): unknown {
   if (text === "") return null;
   try {

@@ -74,7 +74,7 @@ function announcedBytes({ headers }: FastifyRequest): number {
 /** Destroys the metered body if the request closes before it is complete. */
 function letFlow({ raw }: FastifyRequest, body: MeteredBody, reply: FastifyReply): void {
   const broken = (): void => {
-    if (!raw.complete) body.destroy(new Error("the client hung up"));
+    if (!raw.complete) body.destroy(new Error("the client disconnected"));
   };
   raw.once("close", broken);
   body.once("close", () => raw.off("close", broken));

@@ -150,7 +150,7 @@ export class MeteredBody extends Transform {
   #arrivedBytes = 0;
   #isWaiting = false;
   /**
-   * Whether it was waiting for memory at the last check. If so, the client is not to blame for the low rate.
+   * Whether the body was waiting for memory at the last check. If so, the client did not cause the low rate.
    */
   #hasWaited = false;
 

@@ -9,7 +9,7 @@ export function clientSignal(
   const controller = new AbortController();
   const response = reply.raw;
   const onClose = (): void => {
-    if (!response.writableFinished) controller.abort(new Error("the client hung up"));
+    if (!response.writableFinished) controller.abort(new Error("the client disconnected"));
   };
   const onStop = (): void => controller.abort(stopping.reason);
   response.once("close", onClose);

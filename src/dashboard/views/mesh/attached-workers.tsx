@@ -60,7 +60,7 @@ export interface WorkerLoadProps {
   readonly noun?: string;
 }
 
-/** "2 workers: 7/20" */
+/** Shows the number of workers and their used slots, such as "2 workers: 7/20". */
 export function WorkerLoad({ workers, noun = "worker" }: WorkerLoadProps) {
   const total = (field: "running" | "concurrency"): number =>
     workers.reduce((sum, worker) => sum + worker[field], 0);

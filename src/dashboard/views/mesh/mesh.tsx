@@ -1,4 +1,4 @@
-// The mesh view: nodes, links, logs and the events up to the displayed moment.
+// The mesh view: nodes, links, logs and the events up to the displayed time.
 import type { Moment } from "../../state/history.js";
 import { currentRoute } from "../../state/route.js";
 import { externalWorkersOf } from "../workers/external.js";

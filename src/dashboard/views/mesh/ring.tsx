@@ -231,7 +231,7 @@ export interface Arrow {
 const DRAWN_MS = 400;
 
 /**
- * The arrows of the event at the displayed moment. The live view has none, because the links show the traffic.
+ * The arrows of the event at the displayed time. The live view has none, because the links show the traffic.
  */
 function arrowsOf({ frame, happenings, nowMs, isPast }: Moment): readonly Arrow[] {
   const happening = happenings.at(-1);

@@ -1,4 +1,4 @@
-// The event list, newest first. Each event links to its moment and to an explanation.
+// The event list, newest first. Each event links to its time and to an explanation.
 import type { Happening } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { formatClock } from "../../pieces/age.js";
@@ -7,7 +7,7 @@ import { lookAt } from "../../state/playback.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { hasPage, LEARN } from "./concept.js";
 
-/** Step back in time to see older events. */
+/** The maximum number of events listed. The user steps back in time to see older ones. */
 const MAX_SHOWN = 60;
 
 export function Story({ moment }: { readonly moment: Moment }) {

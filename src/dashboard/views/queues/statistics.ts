@@ -20,13 +20,13 @@ export interface ScopeHistory {
   readonly series: SeriesJson | null;
   readonly fromMs: number;
   readonly stepMs: number;
-  /** Steps up to the moment, including the one in progress if that is now. */
+  /** The number of steps up to the displayed time. In the live view, it includes the step in progress. */
   readonly steps: number;
   /** The end of the last step, or the time of the response if that step is in progress. */
   readonly toMs: number;
 }
 
-/** The history up to the displayed moment. Undefined until loaded, with `problem` set on failure. */
+/** The history up to the displayed time. Undefined until loaded, with `problem` set on failure. */
 export function useHistory(
   scope: Scope,
   moment: Moment,
@@ -47,7 +47,7 @@ export function useHistory(
   return { history: { series, fromMs, stepMs, steps, toMs }, problem };
 }
 
-/** The last 30 s of each queue and type, at the displayed moment. */
+/** The last 30 s of each queue and type, at the displayed time. */
 export function useRecent(): Pick<StatisticsJson, "queues" | "types"> {
   const { data } = useResponse<StatisticsJson>("statistics?window=30s&current=true", RECENT);
   return data ?? { queues: {}, types: {} };

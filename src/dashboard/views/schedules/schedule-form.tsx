@@ -174,7 +174,7 @@ async function rejectTaken(name: string): Promise<void> {
   if (isTaken) throw new Error(`The schedule “${name}” already exists. Select it to edit it.`);
 }
 
-/** @throws Error that describes the invalid text */
+/** @throws Error if the text is not valid JSON or would not survive a round trip */
 function templateFrom(text: string): Template {
   try {
     return parseFormJson("task", text) as Template;

@@ -49,7 +49,10 @@ export function timingSettings(text: TimingText, stored: ScheduleJson | undefine
   };
 }
 
-/** The runs that would follow if `stored` were saved with these settings. @throws QueueError */
+/**
+ * The runs that would follow if `stored` were saved with these settings.
+ * @throws QueueError
+ */
 export function previewOf(
   settings: TimingSettings,
   stored: ScheduleJson | undefined,

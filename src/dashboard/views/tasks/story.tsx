@@ -7,7 +7,7 @@ import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 
 export interface Chapter {
-  /** A `StateMark` state. Null if the chapter has none. */
+  /** A `StateMark` state. Null if the entry has none. */
   readonly state: string | null;
   readonly title: string;
   /** Start time, in ms since the epoch. */

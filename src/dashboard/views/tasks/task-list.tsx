@@ -188,7 +188,7 @@ export interface Search {
   /** Identifies the search. */
   readonly key: string;
   readonly search: TaskSearch;
-  /** The results at the displayed moment. */
+  /** The results at the displayed time. */
   readonly found: SearchState;
 }
 

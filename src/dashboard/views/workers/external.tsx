@@ -14,7 +14,7 @@ export function externalWorkersOf({ workers = [] }: Frame): readonly FrameWorker
   return workers.toSorted((a, b) => BY_NAME.compare(a.id, b.id));
 }
 
-/** "box, PID 4711", or as much of that as the worker reported. */
+/** Describes the worker's process, such as "box, PID 4711". Parts that it did not report are omitted. */
 export function processOf(worker: FrameWorker | undefined): string {
   const { host = "", pid = 0 } = worker ?? {};
   return [host, pid === 0 ? "" : `PID ${pid}`].filter(Boolean).join(", ");

@@ -4,7 +4,7 @@ import { formatSpan } from "../../pieces/age.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 
-/** Shows all affected workers, or `only` one. Renders nothing if they are healthy. */
+/** Shows all affected workers, or just the one with the ID `only`. Renders nothing if they are healthy. */
 export function Troubles({ only }: { readonly only?: string }) {
   const { data } = useResponse<WorkersJson>("workers");
   const workers = (data?.workers ?? []).filter(({ id }) => only === undefined || id === only);
