@@ -29,7 +29,7 @@ function runBlock(page: string, text: string, scope: object): Promise<unknown> {
   return (run as () => Promise<unknown>)();
 }
 
-test("a delayed task and a schedule", async () => {
+test("the examples of a delayed task and of schedules run as printed", async () => {
   await runBlock("schedules.md", "delayMs", { mesh: client });
   await runBlock("schedules.md", "nightly", { mesh: client });
 
@@ -54,7 +54,7 @@ test("an ordered key waits for its oldest task, and another key does not", async
   await vi.waitFor(() => expect(posted).toEqual([50, 100, -30]));
 });
 
-test("a fallback followed by a reminder loop", async () => {
+test("a declined card falls back to an invoice, and the reminder loop exits on approval", async () => {
   class CardDeclined extends Error {}
   const chargeCard = vi.fn().mockRejectedValueOnce(new CardDeclined("no funds"));
   const sendInvoice = vi.fn();

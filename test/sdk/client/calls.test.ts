@@ -96,7 +96,7 @@ describe("connecting", () => {
     );
   });
 
-  test("queries the gateway again if all known nodes are gone", async () => {
+  test("queries the gateway again if all known nodes are down", async () => {
     const gateway = createServer((_request, response) => {
       const members = nodes.map(({ id, address }) => ({ id, address }));
       response.end(JSON.stringify({ members }));
@@ -152,7 +152,7 @@ describe("a mesh that is down", () => {
       ...(code === undefined ? {} : { code }),
     });
 
-  test("does not keep a client from being created, and is found once it is up", async () => {
+  test("does not prevent creating a client, which connects once the mesh is up", async () => {
     const { address, port } = nodeAt(0);
     for (const node of nodes) node.kill();
     const early = lazy({ nodes: address, timeoutMs: 30_000 });
@@ -197,7 +197,7 @@ describe("a mesh that is down", () => {
     await expect(user.submit("note", 1)).rejects.toEqual(notAccepted("no_leader"));
   });
 
-  test("a failed gateway lookup is named", async () => {
+  test("the error reports a failed gateway lookup", async () => {
     const gateway = createServer((_request, response) => response.writeHead(502).end());
     await new Promise<void>((resolve) => gateway.listen(0, "127.0.0.1", resolve));
     onTestFinished(() => void gateway.close());
@@ -219,7 +219,7 @@ describe("a mesh that is down", () => {
   });
 });
 
-describe("submissions at the same time", () => {
+describe("concurrent submissions", () => {
   test("are batched without added delay", async () => {
     const handles = await Promise.all(
       Array.from({ length: 500 }, (_, at) => client.submit("note", at)),

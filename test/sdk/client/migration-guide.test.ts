@@ -25,7 +25,10 @@ afterAll(async () => {
   rmSync(folder, { recursive: true });
 }, 60_000);
 
-/** @returns the last line of output, because taskmesh logs the failed attempt before it */
+/**
+ * Runs the guide's program for `name`.
+ * @returns the last line of output, because taskmesh logs the failed attempt before it
+ */
 async function resultOf(name: string): Promise<string | undefined> {
   const program = new RegExp("```js\n(// With " + name + "\n.*?)```", "s").exec(page)?.[1];
   if (program === undefined) throw new Error(`the page has no program with ${name}`);

@@ -157,7 +157,7 @@ describe("keys", { timeout: 60_000 }, () => {
     ).toBe(1);
   });
 
-  test("are reported if another type holds them, and separated by a scope", async () => {
+  test("report a conflict with a task of another type, unless they are scoped by type", async () => {
     const options = { uniqueKey: "photo", delayMs: HOUR_MS };
     const thumb = await client.submit("echo", 1, options);
     expect(await client.submit("other", 1, { ...options, keyScope: "mesh" })).toMatchObject({
@@ -274,7 +274,7 @@ test(
 );
 
 test.for([undefined, 1])(
-  "a bulk deletion reaches the tasks that it frees (page size %s)",
+  "a bulk deletion also removes held tasks that it releases (page size %s)",
   { timeout: 60_000 },
   async (limit) => {
     const root = await client.submit("failing", 2, { queue: "family", maxAttempts: 1 });
@@ -293,7 +293,7 @@ test.for([undefined, 1])(
 );
 
 test(
-  "retention of tasks and queues removes tasks after their results were read",
+  "task and queue retention removes tasks after their results were read",
   { timeout: 60_000 },
   async () => {
     await client.queues.limit("brief", { retention: { completedMs: 0 } });
@@ -328,7 +328,7 @@ test(
 );
 
 test(
-  "debounce misses no last update through a leader kill and a wiped Redis",
+  "debounce keeps the last update through a leader kill and a Redis wipe",
   { timeout: 120_000 },
   async () => {
     const documents = Array.from({ length: 20 }, (_, at) => `document ${at}`);

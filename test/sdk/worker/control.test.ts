@@ -107,7 +107,7 @@ describe("pause", () => {
     const { running, handler, finish } = gated();
     const worker = await start({ handlers: { long: handler } });
     const first = await client.submit("long", null);
-    await waitFor("it runs", () => running.size === 1);
+    await waitFor("the task is running", () => running.size === 1);
 
     await worker.pause();
 
@@ -133,10 +133,10 @@ describe("setConcurrency", () => {
     const worker = await start({ handlers: { sized: handler }, concurrency: 1 });
     await submit("sized", 6, { queue: "sized" });
     const counts = async () => (await client.queues.get("sized")).counts;
-    await waitFor("one runs", () => running.size === 1);
+    await waitFor("one task is running", () => running.size === 1);
 
     worker.setConcurrency(4);
-    await waitFor("four run", () => running.size === 4);
+    await waitFor("four tasks are running", () => running.size === 4);
     worker.setConcurrency(2);
     finish(3);
 
@@ -145,7 +145,7 @@ describe("setConcurrency", () => {
     expect(await listed(worker.id)).toMatchObject([{ concurrency: 2 }]);
   });
 
-  test("rejects invalid limits and other types", () => {
+  test("rejects invalid limits, and a change to which types are limited", () => {
     const handlers = { a: () => 1, b: () => 2, c: () => 3 };
     const worker = createWorker({ nodes, handlers, concurrency: { types: { a: 1 } } });
 
@@ -193,7 +193,7 @@ describe("progress", () => {
 describe("a fallback handler", () => {
   const URL_TYPE = "https://example.social/users/größe/inbox?a=1,b={2}";
 
-  test("takes unknown types in its queues, but not the built-in ones", async () => {
+  test("handles unknown types in its queues, but not built-in types", async () => {
     await start({ queues: ["inbox"], handlers: { own: () => "own", "*": ({ type }) => type } });
     const resultOf = async (type: string, queue = "inbox"): Promise<unknown> =>
       (await client.submit(type, "text", { queue })).result();
@@ -232,7 +232,7 @@ describe("a fallback handler", () => {
     await expect(handle.result()).rejects.toThrow(/NonRetryableError: data/);
   });
 
-  test("keeps unknown types accepted while it restarts, under a new leader too", async () => {
+  test("lets the mesh accept unknown types while its worker is down, even after a leader restart", async () => {
     const options = { queues: ["later"], handlers: { "*": () => "caught" } };
     await (await start(options)).stop();
     await (await client.submit("process", "after the declaration")).result();

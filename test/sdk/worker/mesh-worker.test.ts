@@ -13,7 +13,7 @@ import { MeshWorker } from "../../../src/sdk/worker/thread/mesh-worker.js";
 import { SharedCell } from "../../../src/worker/protocol/shared-cell.js";
 import { waitFor } from "../../support/wait-for.js";
 
-test("a worker whose capacity changes asks for a lease immediately, so that tasks keep arriving", async () => {
+test("a worker whose capacity changes requests a lease immediately, so that tasks keep arriving", async () => {
   const received: string[] = [];
   const server = new Server();
   const work = (stream: ServerDuplexStream<WorkRequest, WorkResponse>): void => {
@@ -45,7 +45,7 @@ test("a worker whose capacity changes asks for a lease immediately, so that task
   });
   onTestFinished(() => worker.stop(0));
   worker.start();
-  await waitFor("the worker asks for a lease", () => received.includes("keepalive"));
+  await waitFor("the worker has requested a lease", () => received.includes("keepalive"));
 
   worker.setCapacity({ slots: 2, isPaused: false });
   worker.setCapacity({ slots: 3, isPaused: false });

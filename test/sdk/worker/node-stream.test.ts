@@ -120,7 +120,7 @@ test("a worker stays on one node if all nodes are equally slow", async () => {
 
   attach(addresses, (inARow) => (most = Math.max(most, inARow)));
 
-  await waitFor("one node brings leases for long", () => most >= IN_A_ROW);
+  await waitFor("one node has granted many consecutive leases", () => most >= IN_A_ROW);
 });
 
 test("a worker stays on a node that slows down gradually", async () => {
@@ -129,7 +129,7 @@ test("a worker stays on a node that slows down gradually", async () => {
 
   const left = attach(addresses, () => (leases += 1));
 
-  await waitFor("it has had leases for long", () => leases >= IN_A_ROW);
+  await waitFor("the worker has received many leases", () => leases >= IN_A_ROW);
   expect(left).toEqual([]);
 });
 
@@ -153,7 +153,7 @@ test("a worker does not blame a node for its own stall", async () => {
     if (leases <= STALLS) setImmediate(() => standStill(2 * LEASE_MS));
   });
 
-  await waitFor("it has had leases after each of them", () => leases > STALLS);
+  await waitFor("the worker has received a lease after each stall", () => leases > STALLS);
   expect(left).toEqual([]);
 });
 
@@ -165,7 +165,7 @@ test("a worker does not retry a silent node under another address", async () => 
 
   const left = attach([name], (inARow) => (most = Math.max(most, inARow)));
 
-  await waitFor("the other node brings leases", () => most >= IN_A_ROW);
+  await waitFor("the other node has granted many consecutive leases", () => most >= IN_A_ROW);
   expect(left).toEqual([name]);
 });
 

@@ -74,7 +74,7 @@ describe("runHandler with steps", () => {
     expect(context.sleeps).toEqual({ "cool-off": 86_400_000 });
   });
 
-  test("adds further descendants only to a wait for descendants", async () => {
+  test("counts deeper descendants only in a wait for descendants", async () => {
     const parent: Handler = async (_, ctx) => {
       await ctx.submit("page");
       return [await ctx.waitForChildren(), await ctx.waitForChildren({ descendants: true })];

@@ -24,7 +24,7 @@ test("each call is one line of JSON, whatever it contains", async () => {
   audit.write({ ...CALL, who: 'eve"\n{"who":"ada"}', target: `/${"x".repeat(10_000)}` });
   audit.close();
 
-  const [line = ""] = await waitFor("it is written", () => {
+  const [line = ""] = await waitFor("the line is written", () => {
     const lines = linesOf("gateway.jsonl");
     return lines.length > 0 && lines;
   });
@@ -40,7 +40,7 @@ test("the size and number of files are limited", async () => {
     audit.write({ ...CALL, target: `/${at}` });
     if (at % 50 !== 49) continue;
     const isWritten = (file: string): boolean => readFileSync(file, "utf8").includes(`"/${at}"`);
-    await waitFor("it is written", () =>
+    await waitFor("the latest line is written", () =>
       readdirSync(folder).some((file) => isWritten(path.join(folder, file))),
     );
   }
@@ -53,7 +53,7 @@ test("the size and number of files are limited", async () => {
   ]);
 });
 
-test("a single file is replaced when it reaches its size in bytes", async () => {
+test("with one file, the log is replaced when it reaches its size limit in bytes", async () => {
   const audit = new AuditLog({ folder, name: "gateway", maxBytes: 10_000, files: 1, log });
   const read = (): string => readFileSync(path.join(folder, "gateway.jsonl"), "utf8");
   for (let at = 0; at < 30; at += 1) {
