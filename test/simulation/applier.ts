@@ -158,7 +158,7 @@ export class Applier {
     this.#world.invariants.snapshotTaken(this.#id, meta);
     this.#disk.saveSnapshot(meta, data, () => {
       this.#world.trace.note("snapshot", index, meta.checksum);
-      this.#world.trace.say(this.#id, () => `has its snapshot ${index} on disk`);
+      this.#world.trace.say(this.#id, () => `has saved snapshot ${index} to disk`);
       this.#disk.compact(index - this.#settings.keepEntries);
     });
   }

@@ -66,7 +66,7 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
     breaks: ["one vote a term", "persist before answering", "election safety"],
   },
   {
-    does: "counts a refused vote as granted",
+    does: "counts a denied vote as granted",
     createCore: withInput(grant),
     breaks: ["persist before answering", "election safety", "leader completeness", "core threw"],
   },
@@ -83,7 +83,7 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
     breaks: ["one vote a term", "election safety", "persist before answering"],
   },
   {
-    does: "answers before its disk has what it promises",
+    does: "responds before its write is durable",
     createCore: withReady((ready) =>
       ready.write === undefined
         ? ready
@@ -96,7 +96,7 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
     breaks: ["persist before answering"],
   },
   {
-    does: "commits what no follower has yet",
+    does: "commits entries that no follower has yet",
     createCore: (options) => {
       const core = new RaftCore(options);
       return wrap(core, {
@@ -119,7 +119,7 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
     breaks: ["commit needs a quorum on disk"],
   },
   {
-    does: "answers reads without asking a quorum whether it still leads",
+    does: "serves reads without confirming its leadership with a quorum",
     createCore: (options) => {
       const core = new RaftCore(options);
       let asked: number[] = [];
@@ -183,7 +183,7 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
     breaks: ["log matching", "state machine safety"],
   },
   {
-    does: "puts entries of an old term into its log anew",
+    does: "rewrites no-op entries as commands when it persists them",
     createCore: withReady((ready) => {
       const { write } = ready;
       if (write === undefined) return ready;
@@ -217,7 +217,7 @@ export const BROKEN_CORES: readonly BrokenCore[] = [
     breaks: ["liveness after healing"],
   },
   {
-    does: "does not catch up from voters that refuse it",
+    does: "does not catch up from voters that deny its vote",
     createCore: (options) => new RaftCore({ ...options, catchUp: false }),
     breaks: ["liveness under lasting cuts"],
   },

@@ -4,19 +4,19 @@ import { type Mutation, mutation } from "./mutation.js";
 export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "catch-up.ts",
-    "adopts a voter's entries that end no more up to date than its own log",
+    "adopts a voter's entries that are not more up to date than its own log",
     "} else if (isMoreUpToDate(state, last)) {",
     "} else if (last.index > 0) {",
   ),
   mutation(
     "catch-up.ts",
-    "asks for votes with what it adopted before that is on disk",
+    "requests votes before the adopted entries are on disk",
     "log.persisted < catchUp.through",
     "log.lastIndex < catchUp.through",
   ),
   mutation(
     "catch-up.ts",
-    "commits what it adopted",
+    "commits the adopted entries",
     "  replaceFrom(state, news);\n",
     "  replaceFrom(state, news);\n  log.commitTo(last.index);\n",
   ),
@@ -34,7 +34,7 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "catch-up.ts",
-    "drops what it acknowledged in the very term",
+    "drops acknowledged entries without advancing its term",
     "isDropping ? asTerm(state.term + 1) : state.term",
     "isDropping ? state.term : state.term",
   ),
@@ -52,31 +52,31 @@ export const CATCH_UP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "catch-up.ts",
-    "keeps any number of a voter's entries aside",
+    "buffers a voter's entries without a limit",
     "} else if (catchUp.gatheredBytes < state.config.maxCatchUpBytes) {",
     "} else if (catchUp.gatheredBytes >= 0) {",
   ),
   mutation(
     "catch-up.ts",
-    "gives up where the first voter cannot help",
+    "abandons the catch-up if the first voter cannot help",
     "if (next === undefined) state.catchUp = undefined;",
     "if (next === undefined || rest.length >= 0) state.catchUp = undefined;",
   ),
   mutation(
     "catch-up.ts",
-    "never looks for a match further back",
+    "never searches further back for a matching entry",
     "catchUp.gathered.length > 0 || base >= catchUp.baseIndex",
     "base >= 0 || base >= catchUp.baseIndex",
   ),
   mutation(
     "election.ts",
-    "never asks a voter for what it lacks",
+    "never requests missing entries from a voter",
     "    noteOfferedLog(state, message.from);\n",
     "",
   ),
   mutation(
     "roles.ts",
-    "campaigns with what it adopted although a leader came",
+    "continues its catch-up after it learns of a leader",
     "  if (leader !== undefined) {\n    state.catchUp = undefined;\n",
     "  if (leader !== undefined) {\n",
   ),

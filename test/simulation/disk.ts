@@ -102,7 +102,7 @@ export class Disk implements LogReader {
 
   /** Verifies every record before the node starts. Throws {@link StorageCorrupt}. */
   check(): void {
-    if (this.isRotten()) throw new StorageCorrupt("found when the storage was opened");
+    if (this.isRotten()) throw new StorageCorrupt("corruption found when the storage was opened");
   }
 
   isRotten(): boolean {
@@ -164,7 +164,7 @@ export class Disk implements LogReader {
   entries(from: LogIndex, to: LogIndex, maxBytes: number): readonly Entry[] {
     if (from >= to) return [];
     if (to > this.lastIndex() + 1) {
-      throw new Violation("driver contract", `entry ${to - 1} asked for before it was persisted`);
+      throw new Violation("driver contract", `entry ${to - 1} was requested before it was persisted`);
     }
     for (const { write } of this.#pending) {
       const replaced = write.entries[0]?.index;

@@ -16,13 +16,13 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "election.ts",
-    "lets a vote leave before it is on disk",
+    "sends a vote before it is on disk",
     "if (granted) state.outbox.sendAfterWrite(response);",
     "if (granted) state.outbox.send(response);",
   ),
   mutation(
     "election.ts",
-    "asks for votes before the own one is on disk",
+    "requests votes before its own vote is on disk",
     "else outbox.sendAfterWrite(request);",
     "else outbox.send(request);",
   ),
@@ -40,7 +40,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "election.ts",
-    "grants pre-votes while it hears from its leader",
+    "grants pre-votes while it has an active leader",
     " && !hearsLeader;",
     ";",
   ),
@@ -66,13 +66,13 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation("roles.ts", "does not vote for itself", "state.vote = state.id;", ""),
   mutation(
     "roles.ts",
-    "begins a term without a noop",
+    "starts a term without a no-op entry",
     '  appendAsLeader(state, "noop", [NOTHING]);\n',
     "",
   ),
   mutation(
     "roles.ts",
-    "forgets to give reads up when it stops leading",
+    "does not fail pending reads when it steps down",
     "  giveUpReads(state);\n",
     "",
   ),
@@ -84,7 +84,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "quorum/joint.ts",
-    "asks the incoming majority alone for votes",
+    "wins an election with only the incoming majority",
     'return incoming === "won" && outgoing === "won" ? "won" : "pending";',
     'return incoming === "won" ? "won" : "pending";',
   ),
@@ -96,13 +96,13 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "step.ts",
-    "does not tell a deposed leader of the new term",
+    "does not notify a deposed leader of the new term",
     '      state.outbox.send({\n        ...envelope,\n        kind: "heartbeat-response",\n        readRound: 0,\n        leadershipPriority: willingness(state),\n      });\n',
     "",
   ),
   mutation(
     "step.ts",
-    "takes messages of former terms for new ones",
+    "accepts appends from earlier terms",
     "if (message.term < state.term) {",
     'if (message.term < state.term && message.kind !== "append-request") {',
   ),
@@ -114,26 +114,26 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "tick.ts",
-    "a leader takes time for shorter than it was",
+    "a leader undercounts elapsed ticks in its quorum check",
     "leadership.quorumElapsed += Math.min(passed, state.config.electionTicks / 2);",
     "leadership.quorumElapsed += 1;",
   ),
   mutation(
     "tick.ts",
-    "steps down before it reads the answers that came in while it stood still",
+    "steps down after a stall without reading the queued responses",
     "leadership.quorumElapsed += Math.min(passed, state.config.electionTicks / 2);",
     "leadership.quorumElapsed += passed;",
   ),
   mutation(
     "step.ts",
-    "counts acknowledgements of a former term",
+    "counts acknowledgements from an earlier term",
     "if (message.term < state.term) {",
     'if (message.term < state.term && message.kind !== "append-response") {',
   ),
   // Transfers.
   mutation(
     "leadership-transfer.ts",
-    "never gives a transfer up",
+    "never aborts a leadership transfer",
     "    leadership.transfer = undefined;\n  }\n}\n\n/**\n * Transfers leadership",
     "  }\n}\n\n/**\n * Transfers leadership",
   ),
@@ -143,7 +143,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
     "const isDeclining = state.takeover.declinesForTicks > 0 || isDiskStanding(state);",
     "const isDeclining = isDiskStanding(state);",
   ),
-  // A leader that is reported as gone.
+  // A leader that is reported as down.
   mutation(
     "leader-contact.ts",
     "deposes a leader that was said to be gone and lives",
@@ -182,7 +182,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "state.ts",
-    "campaigns while a snapshot takes its log's place",
+    "campaigns during a snapshot install",
     "  if (state.receiving.installing !== undefined) return false;\n",
     "",
   ),
@@ -201,7 +201,7 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   // A stalled disk.
   mutation(
     "leadership-transfer.ts",
-    "leads on with a disk that stands still",
+    "keeps its leadership while its disk is stalled",
     "?? willingness(state);",
     "?? state.leadershipPriority;",
   ),

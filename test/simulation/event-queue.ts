@@ -1,7 +1,7 @@
 // Implements virtual time with a binary heap of events. Simultaneous events run in scheduling order, so that a
 // run does not depend on the host.
 
-/** Virtual time since the start of the run, whole microseconds. */
+/** Virtual time since the start of the run, in whole microseconds. */
 export type TimeUs = number;
 
 export const US_PER_MS = 1_000;

@@ -165,7 +165,7 @@ export class Faults {
   #rot(): void {
     const node = this.#prng.pick(this.#cluster.nodes);
     if (node === undefined || !this.#cluster.canLose(node.id)) return;
-    if (node.disk.rot()) this.#trace.say(node.id, () => "has a rotten record");
+    if (node.disk.rot()) this.#trace.say(node.id, () => "has a corrupt record");
   }
 
   /** Makes a call that must be safe for an operator or a transport to make at any time. */

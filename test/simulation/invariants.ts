@@ -224,7 +224,7 @@ export class Invariants {
     if (next.voters.length === 0) this.#fail("membership overlap", `${change}: no voters`);
     if (!quorumsOverlap(current.membership, next)) this.#fail("membership overlap", change);
     if (current.index > this.global.commit) {
-      this.#fail("membership overlap", `${change}: the former, at ${current.index}, can be undone`);
+      this.#fail("membership overlap", `${change}: the previous configuration, at ${current.index}, is not committed`);
     }
   }
 
@@ -257,7 +257,7 @@ export class Invariants {
   #showCommit(node: Observed, commit: number, ledTerm: number): void {
     if (commit <= this.global.commit) return;
     if (ledTerm === 0) {
-      const detail = `${node.id} follows, and knows ${commit} as committed before any leader`;
+      const detail = `${node.id} is a follower, but treats ${commit} as committed before any leader does`;
       this.#fail("commit needs a quorum on disk", detail);
     }
     this.#commitTo(node, commit, ledTerm);
@@ -291,7 +291,7 @@ export class Invariants {
   #checkRestore(node: Observed, meta: SnapshotMeta): void {
     this.global.checkSnapshot(meta, `${node.id} restores`);
     if (meta.index <= node.handedOut) {
-      const detail = `${node.id}: snapshot ${meta.index} takes back applied ${node.handedOut}`;
+      const detail = `${node.id}: snapshot ${meta.index} rolls back applied index ${node.handedOut}`;
       this.#fail("commit never goes back", detail);
     }
     node.handedOut = meta.index;

@@ -130,7 +130,7 @@ class Search {
       if (steps > maxSteps) return { kind: "undecided", steps };
       const frame = stack.at(-1);
       if (frame === undefined) {
-        if (this.#furthest === undefined) throw new Error("a search got stuck nowhere");
+        if (this.#furthest === undefined) throw new Error("the search failed without recording a dead end");
         return { kind: "violation", steps, ...this.#furthest };
       }
       const candidate = frame.candidates[frame.tried];

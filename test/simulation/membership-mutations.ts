@@ -34,7 +34,7 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "membership-log.ts",
-    "starts with the bootstrap configuration whatever the snapshot says",
+    "starts with the bootstrap configuration instead of the snapshot's",
     "snapshot?.membership ?? bootstrap,",
     "bootstrap,",
   ),
@@ -52,7 +52,7 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "leader-log.ts",
-    "takes an answer of a former membership for one of the member that it is now",
+    "accepts a response from a server's earlier membership",
     "return progress?.admittedAt === admittedAt ? progress : undefined;",
     "return progress;",
   ),
@@ -70,13 +70,13 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "append-entries.ts",
-    "does not say as which member it acknowledges",
+    "omits the admission index from its acknowledgements",
     "    admittedAt,\n    result,",
     "    result,",
   ),
   mutation(
     "membership-change.ts",
-    "lets a read wait for an answer although those that decide now have all answered",
+    "does not confirm pending reads after a change shrinks the quorum",
     "  maybeConfirmReads(state);\n",
     "",
   ),

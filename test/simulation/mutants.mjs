@@ -30,7 +30,7 @@ export const readMutations = async (words) => {
     (/** @type {Mutation} */ { bug, file }) =>
       words.length === 0 || words.some((word) => `${file} ${bug}`.includes(word)),
   );
-  if (wanted.length === 0) throw new Error("no mutation fits what was asked for");
+  if (wanted.length === 0) throw new Error("no mutation matches the given words");
   for (const mutation of wanted) mutate(mutation);
   return wanted;
 };

@@ -39,7 +39,7 @@ const simulate = async ({ file, bug }, source) => {
     const { code, output } = await runNode(args, folder);
     if (code === 0) return undefined;
     const found = /seed (\d+) breaks (.*)/.exec(output);
-    if (code === null) return "simulator: never ends";
+    if (code === null) return "simulator: timed out";
     if (found === null || /is not (defined|a function)/.test(output)) {
       throw new Error(`"${bug}" does not run:\n${output.slice(-2_000)}`);
     }
@@ -70,7 +70,7 @@ const test = async (file, source) => {
       folder,
     );
     if (code === 0) return undefined;
-    if (code === null) return "tests: never end";
+    if (code === null) return "tests: timed out";
     const failed = /Tests\s+(\d+) failed/.exec(stripVTControlCharacters(output))?.[1];
     if (failed === undefined) throw new Error(`no test ran:\n${output.slice(-2_000)}`);
     return `tests: ${failed} fail`;

@@ -207,7 +207,7 @@ export class SimNode {
   /** Requests a read index and calls `done` once it is applied, or with undefined if the read fails. */
   readIndex(done: (index: number | undefined) => void): boolean {
     const isAsked = this.call((core) => {
-      this.#world.trace.say(this.id, () => "asks for a read index");
+      this.#world.trace.say(this.id, () => "requests a read index");
       core.readIndex(this.#open.addRead(this.#world.invariants.global.commit, done));
       return true;
     });
@@ -274,7 +274,7 @@ export class SimNode {
       // Batches with committed entries do not count, because a long log needs many.
       if (ready.committed.length === 0) batches += 1;
       if (batches > MAX_BATCHES_PER_INPUT) {
-        throw new Violation("driver contract", `${this.id} never comes to rest`);
+        throw new Violation("driver contract", `${this.id} never becomes idle`);
       }
       this.#take(this.#core, ready);
     }

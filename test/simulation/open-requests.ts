@@ -60,7 +60,7 @@ export class OpenRequests {
   noteReadIndex(requestId: number, readIndex: number | undefined): number {
     const read = this.#reads.get(requestId);
     if (read === undefined) {
-      throw new Violation("driver contract", `read ${requestId} is answered, and is not open`);
+      throw new Violation("driver contract", `got a response to read ${requestId}, which is not pending`);
     }
     this.#reads.delete(requestId);
     if (readIndex === undefined) read.done(undefined);

@@ -45,7 +45,7 @@ export class Promises {
     const { term, vote } = disk.hardState;
     for (const [votedIn, candidate] of this.#votes.get(id) ?? []) {
       if (term > votedIn || (term === votedIn && vote === candidate)) continue;
-      const detail = `${id} came back without its vote for ${candidate} in term ${votedIn}`;
+      const detail = `${id} restarted without its vote for ${candidate} in term ${votedIn}`;
       throw new Violation("one vote a term", detail);
     }
   }

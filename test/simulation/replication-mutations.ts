@@ -22,7 +22,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "append-entries.ts",
-    "drops entries that match when an old append comes late",
+    "drops matching entries when a delayed append arrives",
     "if (present < entries.length) replaceFrom(state, entries.slice(present));",
     "const kept = lastNew < log.lastIndex ? Math.max(0, log.commit - prevLogIndex) : present;\n  if (kept < entries.length) replaceFrom(state, entries.slice(kept));",
   ),
@@ -34,7 +34,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "commit.ts",
-    "commits entries of former terms by counting",
+    "commits entries of earlier terms by counting replicas",
     "stored > log.commit && log.term(stored) === currentTerm",
     "stored > log.commit",
   ),
@@ -46,7 +46,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "heartbeat.ts",
-    "tells followers a commit past what they surely have",
+    "sends followers a commit index past their match index",
     "commit: logIndex(Math.min(progress.match, log.commit)),",
     "commit: log.commit,",
   ),
@@ -59,13 +59,13 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation("heartbeat.ts", "never repeats a lost probe", "      progress.probeSent = false;\n", ""),
   mutation(
     "progress.ts",
-    "backs up to where it already knows a match",
+    "backs up to an index that is already known to match",
     "if (rejectedIndex !== this.next - 1 || rejectedIndex <= this.match) return false;",
     "if (rejectedIndex !== this.next - 1 || rejectedIndex > this.match) return false;",
   ),
   mutation(
     "progress.ts",
-    "lets its window stay full",
+    "never frees its in-flight window",
     'if (this.state === "replicate") this.inflight.freeUpTo(match);',
     "",
   ),
@@ -89,7 +89,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "raft-log.ts",
-    "hands out an entry twice",
+    "delivers an entry twice for applying",
     "    this.#applying = last.index;\n    this.#trim();",
     "    this.#applying = logIndex(last.index - (last.index % 7 === 0 && entries.length > 1 ? 1 : 0));\n    this.#trim();",
   ),
@@ -102,19 +102,19 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   // Reads.
   mutation(
     "read-index.ts",
-    "answers reads before its first commit of the term",
+    "serves reads before its first commit of the term",
     "return commit >= termStart;",
     "return termStart > 0;",
   ),
   mutation(
     "read-index.ts",
-    "answers reads without a quorum",
+    "serves reads without a quorum",
     "return quorumIndex(quorum, acked) >= round;",
     "return round > 0;",
   ),
   mutation(
     "read-index.ts",
-    "answers a read with the commit index of another round",
+    "serves a read with an outdated commit index",
     "respondToRead(state, request, oldest.readIndex);",
     "respondToRead(state, request, (oldest.readIndex - 1) as typeof oldest.readIndex);",
   ),
@@ -139,7 +139,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "snapshot-sending.ts",
-    "never repeats a chunk that was lost",
+    "never resends a lost chunk",
     "    snapshot.awaitedEnd = undefined;\n    leadership.replicationDue = true;\n",
     "",
   ),
@@ -169,7 +169,7 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   ),
   mutation(
     "ready-batch.ts",
-    "writes a commit index that its disk does not reach",
+    "writes a commit index past its persisted entries",
     "commit: logIndex(Math.min(log.commit, log.persisted)),",
     "commit: log.commit,",
   ),

@@ -113,7 +113,7 @@ const mustSurviveLastingCuts = ({ core }: Swarm): boolean =>
 /** A healthy cluster serves every client and brings every member up to date, in bounded time. */
 const runUntilServed = (events: EventQueue, cluster: Cluster, clients: Clients): void => {
   const deadline = events.now + HEALED_WITHIN_US;
-  let lacking = "nothing was tried";
+  let lacking = "no check has run";
   while (events.now < deadline) {
     const until = events.now + HEALED_CHECK_EVERY_US;
     while (events.runNext(until));

@@ -17,7 +17,7 @@ const down = (shape: Shape): readonly string[] => {
   return links;
 };
 
-describe("of five servers", () => {
+describe("a partition of five servers", () => {
   it.each<[Shape, string]>([
     ["alone", "0-1 0-2 0-3 0-4"],
     ["halves", "0-3 0-4 1-3 1-4 2-3 2-4"],

@@ -5,14 +5,14 @@ import type { Holder } from "../../src/security/tls/certificate-files.js";
 import type { TestCertificates } from "./certificates.js";
 
 const CLIENT = { role: "client" } as const;
-/** RESOURCE_EXHAUSTED is returned after too many wrong tokens. */
+/** RESOURCE_EXHAUSTED is returned after too many invalid tokens. */
 const REJECTED = new Set([
   status.UNAUTHENTICATED,
   status.PERMISSION_DENIED,
   status.RESOURCE_EXHAUSTED,
 ]);
 
-/** Returns channel credentials that present the holder's certificate and do not verify the server's. */
+/** Returns channel credentials that present the certificate of `holder` and do not verify the server's. */
 export function channelWith(certificates: TestCertificates | undefined, holder: Holder = CLIENT) {
   const trusting = { rejectUnauthorized: false, checkServerIdentity: () => undefined };
   if (certificates === undefined) return credentials.createSsl(null, null, null, trusting);

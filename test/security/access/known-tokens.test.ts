@@ -29,7 +29,7 @@ describe("known tokens", () => {
     tokens.remove();
   });
 
-  test("identify the holder of a valid token and reject any other", () => {
+  test("identify the owner of a valid token and reject any other token", () => {
     const holder = known.holderOf(tokens.admin);
     const last = tokens.admin.at(-2) === "A" ? "B" : "A";
     const forged = tokens.admin.slice(0, -2) + last + tokens.admin.slice(-1);
@@ -91,7 +91,7 @@ describe("known tokens", () => {
     });
   });
 
-  describe("and a session", () => {
+  describe("a session", () => {
     test("is valid until it expires or its token is removed", () => {
       const begun = known.begin(tokens.admin, DAY_MS);
       const text = begun?.text ?? "";

@@ -12,7 +12,7 @@ test.each([
   ["a gateway", "URI:taskmesh://bank/gateway/gateway", "gateway gateway of mesh bank", "gateway"],
   ["nobody", "DNS:localhost", "has no mesh identity", "client"],
 ])(
-  "a caller with the certificate of %s is told how to create a valid one",
+  "the rejection of a certificate of %s explains how to create a valid one",
   (_whose, names, found, command) => {
     const shown = { subjectAltName: names };
 

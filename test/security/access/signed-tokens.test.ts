@@ -55,7 +55,7 @@ async function holderOf(token: string, settings: object = {}): Promise<unknown> 
 
 const ADA = { kind: "granted", name: "jwt:ada" };
 
-test("the holder gets the roles that a claim names or maps to", async () => {
+test("the caller gets the roles that a claim names or maps to", async () => {
   const own = await sign({ roles: ["read", "submit:mail", "unknown"] });
   const nested = await sign({ realm_access: { roles: ["ops", "shop", "others"] } });
   const roles = ["ops=operate", "shop=submit:mail"];
@@ -108,7 +108,7 @@ test("a token is rejected after its key is removed from the file", async () => {
       jwt: { ...ISSUER, keysFile: file },
     },
   });
-  if (access.jwt === undefined) throw new Error("it was given");
+  if (access.jwt === undefined) throw new Error("access.jwt is missing from the parsed config");
   const signed = new SignedTokens(access.jwt, undefined);
   const token = await sign({ roles: ["read"] });
   await signed.judge(token);
@@ -117,7 +117,7 @@ test("a token is rejected after its key is removed from the file", async () => {
   const other = { ...(await exportJWK(publicKey)), kid: "k2", alg: "ES256" };
   writeFileSync(file, JSON.stringify({ keys: [other] }));
 
-  await waitFor("it is a stranger's", () => signed.holderOf(token).kind === "stranger");
+  await waitFor("the token is rejected", () => signed.holderOf(token).kind === "stranger");
   signed.close();
 });
 
@@ -146,16 +146,16 @@ test("a token survives a provider outage, but not the withdrawal of its key", as
   const jwt = { ...ISSUER, keysUrl: `http://127.0.0.1:${port}/jwks` };
   const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
   const { access } = configSchema.parse({ access: { ...files, jwt } });
-  if (access.jwt === undefined) throw new Error("it was given");
+  if (access.jwt === undefined) throw new Error("access.jwt is missing from the parsed config");
   const signed = new SignedTokens(access.jwt, undefined, 20);
   const token = await sign({ roles: ["read"] });
   await signed.judge(token);
 
   answer = undefined;
-  await waitFor("the keys are asked for in vain", () => unanswered > 3);
+  await waitFor("several key fetches have failed", () => unanswered > 3);
   expect(signed.holderOf(token).kind).toBe("granted");
   answer = '{"keys":[]}';
-  await waitFor("it is a stranger's", () => signed.holderOf(token).kind === "stranger");
+  await waitFor("the token is rejected", () => signed.holderOf(token).kind === "stranger");
 
   signed.close();
   server.closeAllConnections();
@@ -168,7 +168,7 @@ const HOUR_MS = 3_600_000;
 function signedTokens(settings: object, log?: FileLog): SignedTokens {
   const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
   const { access } = configSchema.parse({ access: { ...files, jwt: { ...ISSUER, ...settings } } });
-  if (access.jwt === undefined) throw new Error("it was given");
+  if (access.jwt === undefined) throw new Error("access.jwt is missing from the parsed config");
   return new SignedTokens(access.jwt, log);
 }
 

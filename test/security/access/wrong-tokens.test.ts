@@ -6,7 +6,7 @@ import { TestTokens } from "../../support/tokens.js";
 const ATTACKER = "10.0.0.7";
 const ID = "4f1c09aa37be";
 
-/** Sends a burst of wrong tokens and returns how many were checked. */
+/** Sends a burst of invalid tokens and returns how many were checked. */
 function guess(wrong: WrongTokens, address: string, id: string | undefined, nowMs: number): number {
   return Array.from({ length: 5 * WRONG_AT_ONCE }).filter(() => {
     const isHeldUp = wrong.heldUp({ address, id }, nowMs) !== undefined;
@@ -69,7 +69,7 @@ describe("while a token is being guessed", () => {
     tokens.remove();
   });
 
-  test("its holder is accepted from another address, and then also from the attacker's", () => {
+  test("its owner is accepted from another address, and then also from the attacker's", () => {
     const forged = `${tokens.admin.slice(0, -43)}${"A".repeat(43)}`;
     const refused = Array.from({ length: 1_000 }, () => at(ATTACKER, forged)).filter(
       (answer) => answer.kind === "stranger" && answer.retryAfterMs !== undefined,

@@ -14,8 +14,8 @@ const seal = (text: string) => sealText(text, key, place, "whole");
 
 test.each([
   ["nothing", ""],
-  ["a short text", '"Hello"'],
-  ["a long one", "ä€😀".repeat(1_000)],
+  ["short text", '"Hello"'],
+  ["long text", "ä€😀".repeat(1_000)],
 ])("survives an encryption round trip: %s", (_, text) => {
   for (const extent of ["whole", "in-pieces"] as const) {
     const sealed = sealText(text, key, place, extent);
@@ -34,9 +34,9 @@ describe("decryption fails", () => {
   const other = { id: "a1", secret: randomBytes(32) };
 
   test.each([
-    ["with another key of the same name", other, place],
-    ["in another task", key, { ...place, owner: "task 2" }],
-    ["in another field of its task", key, { ...place, field: "result" }],
+    ["with a different key that has the same id", other, place],
+    ["for another task", key, { ...place, owner: "task 2" }],
+    ["for another field of the same task", key, { ...place, field: "result" }],
   ])("%s", (_, opener, where) => {
     expect(() => openText(seal('"Hello"'), opener, where)).toThrow(NotGenuine);
   });

@@ -75,9 +75,9 @@ describe("the certificate of a process", () => {
   });
 
   test.each([
-    ["is missing", (file: string) => writeFileSync(file, ""), "contains no valid PEM certificate"],
+    ["is empty", (file: string) => writeFileSync(file, ""), "contains no valid PEM certificate"],
     [
-      "is half of one",
+      "is truncated",
       (file: string) => writeFileSync(file, readFileSync(file, "utf8").slice(0, 200)),
       "contains no valid PEM certificate",
     ],
@@ -107,7 +107,7 @@ describe("the certificate of a process", () => {
   test.each([
     ["has expired", span(-10, -2), /expired on .*, 2 days ago: renew it/],
     ["is not valid yet", span(3, 90), /is not valid before .*, 3 days from now/],
-    ["soon expires", span(-85, 5), /expires in 5 days, on .*: renew it/],
+    ["expires soon", span(-85, 5), /expires in 5 days, on .*: renew it/],
   ])("that %s causes a warning", async (_what, when, words) => {
     await certificates.issue(NODE, when);
 

@@ -3,8 +3,8 @@ import { identityOf, identityUri, namesIn } from "../../../src/security/tls/iden
 
 const identityIn = (subjectAltName: string) => identityOf({ subjectAltName });
 
-describe("the holder of a certificate", () => {
-  test("is identified by its URI, whatever other names it has", () => {
+describe("the identity in a certificate", () => {
+  test("is read from its URI, whatever other names it has", () => {
     const node = { mesh: "shop", role: "node", name: "n1" } as const;
 
     expect(identityUri(node)).toBe("taskmesh://shop/node/n1");
@@ -16,9 +16,9 @@ describe("the holder of a certificate", () => {
   test.each([
     ["names no mesh", "DNS:localhost"],
     ["has no names", ""],
-    ["has a role that is none", "URI:taskmesh://shop/king/n1"],
-    ["has a path behind its name", "URI:taskmesh://shop/node/n1/n2"],
-    ["speaks for two", "URI:taskmesh://shop/node/n1, URI:taskmesh://shop/node/n2"],
+    ["has an unknown role", "URI:taskmesh://shop/king/n1"],
+    ["has an extra path segment after its name", "URI:taskmesh://shop/node/n1/n2"],
+    ["has two identities", "URI:taskmesh://shop/node/n1, URI:taskmesh://shop/node/n2"],
     ["has another scheme", "URI:https://shop/node/n1"],
   ])("is undefined if the certificate %s", (_why, names) => {
     expect(identityIn(names)).toBeUndefined();
