@@ -56,7 +56,7 @@ async function held(id: string, ...expected: readonly string[]): Promise<readonl
   return waitFor(`${id} is held up by ${expected.join(", ")}`, async () => {
     const { reasons } = await why(id);
     const found = reasons.map(({ code }) => code);
-    if (found.join() !== expected.join()) throw new Error(`it is by ${found.join()}`);
+    if (found.join() !== expected.join()) throw new Error(`the reasons are ${found.join()}`);
     return reasons;
   });
 }
@@ -179,7 +179,7 @@ describe("why a task was placed or finished", { timeout: 120_000 }, () => {
     expect(before.reasons[0]?.index).toBeGreaterThan(attempt?.fence ?? Infinity);
 
     await mesh.http.expectOk("POST", "/cluster/transfer", {});
-    const after = await waitFor("another leader answers", async () => {
+    const after = await waitFor("another leader responds", async () => {
       const answer = await why(id);
       return answer.leader.id !== before.leader.id && answer;
     });
@@ -255,12 +255,12 @@ describe("why a task was placed or finished", { timeout: 120_000 }, () => {
     const moved = await submit(hold);
     const drained = await runs(moved);
     await mesh.http.expectOk("POST", `/workers/${drained}/drain`);
-    const second = await waitFor("it runs elsewhere", async () => {
+    const second = await waitFor("the task is running on another node", async () => {
       const on = await runs(moved);
       return on !== drained && on;
     });
     mesh.kill(second);
-    await waitFor("it was lost", async () => (await why(moved)).attempts.length > 2);
+    await waitFor("the second attempt is lost and a third has started", async () => (await why(moved)).attempts.length > 2);
 
     const { attempts } = await why(moved);
 

@@ -103,7 +103,7 @@ async function inPages(
       );
       expect(
         early.map(({ n }) => n),
-        "retried before what they wait for",
+        "tasks retried before their prerequisites",
       ).toEqual([]);
     } else {
       expect(tasks.filter((task) => model.isHeld(task))).toEqual([]);
@@ -116,7 +116,7 @@ async function inPages(
     );
     expect(
       woken.map(({ n }) => n),
-      "woken by their own cancellation",
+      "tasks woken by the bulk cancellation that includes them",
     ).toEqual([]);
   } while (cursor !== undefined);
   const isMissed = (task: Task): boolean =>
@@ -229,7 +229,7 @@ export const BULK = [
         descendants: action === "cancel" ? descendants : undefined,
       };
       const { count } = await world.ok("changeTasks", { body: { ...body, dryRun: true } });
-      expect(count, "the dry run").toBe(matching.length);
+      expect(count, "the dry run's count").toBe(matching.length);
       const next = (cursor?: string) =>
         world.ok<Page>("changeTasks", { body: { ...body, limit, cursor } });
       await inPages(world, action, matching, next, body.descendants);

@@ -2,7 +2,7 @@
 // a time in a test is either so short that it passes, or so long that it never does.
 
 export type Status = "scheduled" | "pending" | "running" | "completed" | "dead" | "cancelled";
-/** How a run ends. `timeout` waits to be aborted. */
+/** How a run finishes. `timeout` waits to be aborted. */
 export type Ending = "complete" | "fail" | "reject" | "snooze" | "timeout";
 
 /** A submission. Tasks are identified by their number, which is also their submission order. */
@@ -22,7 +22,7 @@ export interface Spec {
   readonly isBrief?: boolean | undefined;
   readonly after: readonly number[];
   readonly onDependencyFailure: "cancel" | "run";
-  /** How a run ends once it has no more actions. If unset, the handler waits for instructions. */
+  /** How a run finishes once it has no more actions. If unset, the handler waits for instructions. */
   readonly autopilot?: Ending | undefined;
 }
 
@@ -221,7 +221,7 @@ export class Reference {
     Object.assign(task, { phase: "running", attempts: task.attempts + 1, hasRun: true });
   }
 
-  /** Ends the run without using an attempt. */
+  /** Stops the run without using an attempt. */
   release(task: Task): void {
     Object.assign(task, { phase: "waiting", attempts: task.attempts - 1 });
   }

@@ -89,7 +89,7 @@ export class ScriptedWorker {
     }
   }
 
-  /** Sends an idle handler its next action, or else the ending, if there is one. */
+  /** Sends an idle handler its next action, or else its outcome, if there is one. */
   instruct(task: Task, script: Script, ending = task.autopilot): void {
     const { run, position } = this.idle.get(task.n) as Ask;
     const action = task.actions[position];
@@ -107,7 +107,7 @@ export class ScriptedWorker {
     expect(id, `the ID of ${n}`).toBe(ids.get(n) ?? id);
     ids.set(n, id);
     expect(this.idle.has(n), `${n} has two live handlers`).toBe(false);
-    expect(model.obstacle(task), `${n} started despite`).toBeUndefined();
+    expect(model.obstacle(task), `${n} started despite an obstacle`).toBeUndefined();
     expect([version, priority], `the data and priority of ${n}`).toEqual([
       task.version ?? n,
       task.spec.priority,

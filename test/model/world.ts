@@ -233,7 +233,7 @@ export class World implements Script {
     const numbers = (matches: (task: Task) => boolean) => model.tasks(matches).map(({ n }) => n);
     expect(
       numbers((task) => model.obstacle(task) === undefined),
-      "not started",
+      "tasks that should have started",
     ).toEqual([]);
     const handlers = [...worker.idle.keys()].toSorted((a, b) => a - b);
     expect(handlers, "live handlers").toEqual(numbers(({ phase }) => phase === "running"));

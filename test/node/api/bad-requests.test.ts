@@ -33,7 +33,7 @@ const same = (bytes: Buffer): Buffer => bytes;
 function unary(node: TestNode, path: string, bytes: Buffer): Promise<ServiceError> {
   return new Promise((resolve, reject) => {
     rawClient(node).makeUnaryRequest(path, same, same, bytes, (error) => {
-      if (error === null) reject(new Error("it was answered"));
+      if (error === null) reject(new Error("the call unexpectedly succeeded"));
       else resolve(error);
     });
   });
@@ -42,9 +42,9 @@ function unary(node: TestNode, path: string, bytes: Buffer): Promise<ServiceErro
 describe("a request that cannot be decoded", () => {
   test.each([
     ["a number that is too large", HUGE_INDEX, "MAX_SAFE_INTEGER"],
-    ["a message that ends early", TRUNCATED, "the request cannot be read"],
-    ["text that is no UTF-8", NO_UTF8, "it contains a string that is not valid UTF-8"],
-    ["half of a surrogate pair", HALF_PAIR, "it contains a string that is not valid UTF-8"],
+    ["a truncated message", TRUNCATED, "the request cannot be read"],
+    ["text that is not valid UTF-8", NO_UTF8, "it contains a string that is not valid UTF-8"],
+    ["a lone surrogate", HALF_PAIR, "it contains a string that is not valid UTF-8"],
   ])("is rejected with INVALID_ARGUMENT: %s", async (_what, bytes, said) => {
     const node = await startNode();
 
@@ -91,8 +91,8 @@ test("an error that a method throws synchronously is returned as a normal status
   const node = await startNode();
   const service = createMembershipService({
     meshId: "m1",
-    admissions: { join: () => Promise.reject(new Error("not asked")) },
-    forwarder: { run: () => Promise.reject(new Error("not asked")) } as never,
+    admissions: { join: () => Promise.reject(new Error("unexpected call")) },
+    forwarder: { run: () => Promise.reject(new Error("unexpected call")) } as never,
     log: node.log,
   });
 

@@ -128,7 +128,7 @@ test("a submission is not resent to a slow leader, but is to a new one", async (
   const looks = vi.spyOn(next.queue, "cluster");
 
   const submitted = client.submit(submissionOf());
-  // Three searches for the leader take longer than a unary call's first deadline.
+  // Three leader lookups take longer than a unary call's first deadline.
   await expect.poll(() => looks.mock.calls.length).toBeGreaterThanOrEqual(3);
   Object.assign(mesh, { leader: next, term: 2 });
 

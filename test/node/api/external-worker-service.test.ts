@@ -33,7 +33,7 @@ test("a connection signals when all sent messages have been written", async () =
 
   worker.hello({ types: ["process"] });
 
-  await waitFor("it is told so", () => seen.length > 1);
+  await waitFor("the connection has signalled that its messages are written", () => seen.length > 1);
   expect(seen).toEqual([true, false]);
-  await waitFor("the worker has all", () => worker.heard.length === MESSAGES);
+  await waitFor("the worker has received every message", () => worker.heard.length === MESSAGES);
 });

@@ -26,8 +26,8 @@ const DEADLINE_MS = 1;
 test.each([
   ["connects", [IDLE, CONNECTING, READY], true, 2],
   ["fails to connect", [IDLE, CONNECTING, TRANSIENT_FAILURE], false, 2],
-  ["fails so soon that nobody sees it try", [IDLE, TRANSIENT_FAILURE], false, 1],
-  ["failed before, and connects", [TRANSIENT_FAILURE, CONNECTING, READY], true, 2],
+  ["fails without an observed connection attempt", [IDLE, TRANSIENT_FAILURE], false, 1],
+  ["connects after an earlier failure", [TRANSIENT_FAILURE, CONNECTING, READY], true, 2],
   ["does not connect in time", [IDLE, CONNECTING], false, 2],
   ["is closed", [SHUTDOWN], false, 0],
 ])("a channel that %s", async (_what, states, connected, waits) => {

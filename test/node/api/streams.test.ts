@@ -212,8 +212,8 @@ describe("Attach", () => {
   });
 
   test.each([
-    ["that is set", 1_000, 1_001],
-    ["of a node", undefined, MAX_ATTACH_MESSAGE_BYTES + 1],
+    ["that is configured", 1_000, 1_001],
+    ["that applies by default", undefined, MAX_ATTACH_MESSAGE_BYTES + 1],
   ])("ends on a message over the size limit %s", async (_which, maxMessageBytes, length) => {
     const { sessions, client } = await startLeader(maxMessageBytes);
     const { stream, end } = attach(client);

@@ -191,7 +191,7 @@ export async function startNode(
     workers: () => Promise.resolve({ workers: [], logTime: undefined }),
     transfer: ({ to }) => Promise.resolve({ leaderId: to, term: 2 }),
     drain: ({ id }) => Promise.reject(new QueueError("not_found", `no worker ${id}`)),
-    verify: () => Promise.reject(new Error("the fake audits nothing")),
+    verify: () => Promise.reject(new Error("the fake does not support verify")),
   };
   const parts = { forwarder, reads: queue, log };
   const health = new HealthService();

@@ -63,7 +63,7 @@ describe("TaskService on the leader", () => {
       submit(leader, { type: "refused" }),
     ]);
     expect(good.status).toBe("fulfilled");
-    if (bad.status !== "rejected") throw new Error("a refusal was expected");
+    if (bad.status !== "rejected") throw new Error("a rejection was expected");
     expect(problemOf(bad.reason)).toMatchObject({ code: "unknown_type", field: "type" });
   });
 
@@ -129,7 +129,7 @@ describe("TaskService on the leader", () => {
   });
 
   test.each([
-    ["hangs up", "cancel"],
+    ["disconnects", "cancel"],
     ["reaches its deadline", "deadline"],
   ])("aborts a read whose caller %s", async (_name, how) => {
     const leader = await startLeader();
@@ -137,7 +137,7 @@ describe("TaskService on the leader", () => {
     leader.queue.get = (_request, given) => {
       signal = given;
       return new Promise((_resolve, reject) => {
-        given.addEventListener("abort", () => reject(new Error("given up")));
+        given.addEventListener("abort", () => reject(new Error("the read was aborted")));
       });
     };
     const request = { id: "x", waitMs: 60_000, linearizable: false, minIndex: 0 };

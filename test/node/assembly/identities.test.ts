@@ -118,7 +118,7 @@ test("a node of a superseded mesh learns its successor's ID", async () => {
   });
   links.introduce(["n1"]);
 
-  await waitFor("it is told", () => told.includes(meshId));
+  await waitFor("the successor's ID has been reported", () => told.includes(meshId));
   links.close();
 });
 

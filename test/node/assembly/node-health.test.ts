@@ -40,14 +40,14 @@ describe("a node's services", () => {
 
   test.each([
     ["that is not up yet", { isUp: false }, [...HEALTH_SERVICES]],
-    ["that stops", { isStopping: true }, [...HEALTH_SERVICES]],
-    ["that follows", { leadership: "other" as const }, ["mesh.v1.WorkerService"]],
+    ["that is stopping", { isStopping: true }, [...HEALTH_SERVICES]],
+    ["that is a follower", { leadership: "other" as const }, ["mesh.v1.WorkerService"]],
     [
       "without a leader",
       { leadership: "unknown" as const },
       [...FOR_CLIENTS, "mesh.v1.MembershipService", "mesh.v1.WorkerService"],
     ],
-    ["that is to leave", { isDraining: true }, [...FOR_CLIENTS]],
+    ["that is draining", { isDraining: true }, [...FOR_CLIENTS]],
     ["whose links may not be impaired", { mayImpairLinks: false }, ["mesh.v1.ChaosService"]],
   ])("are not all serving on a node %s", (_, condition, names) => {
     expect(new Set(down(condition))).toEqual(new Set(names));
@@ -72,34 +72,34 @@ function watch(mesh: TestMesh, id: string, service: string): ServingStatus[] {
 }
 
 describe("a client that watches the health of a node", () => {
-  story("reports the loss and the return of its leader, while Raft continues", async (mesh) => {
+  story("sees the loss and the return of the node's leader, while Raft continues", async (mesh) => {
     const follower = await mesh.follower();
     const tasks = watch(mesh, follower, "mesh.v1.TaskService");
     const whole = watch(mesh, follower, "");
     const raft = watch(mesh, follower, "raft.v1.RaftService");
     const cluster = watch(mesh, follower, "mesh.v1.ClusterService");
-    await waitFor("all is well", () => [tasks, whole, raft, cluster].every((seen) => seen.length));
+    await waitFor("every service has reported its status", () => [tasks, whole, raft, cluster].every((seen) => seen.length));
 
     mesh.faults.isolate(follower);
-    await waitFor("no leader is known", () => tasks.at(-1) === NOT_SERVING);
+    await waitFor("the task service is not serving", () => tasks.at(-1) === NOT_SERVING);
     expect(whole.at(-1)).toBe(NOT_SERVING);
     await mesh.submitMany(1, { type: "note" });
     mesh.faults.heal();
-    await waitFor("it follows again", () => tasks.length === 3);
+    await waitFor("the task service is serving again", () => tasks.length === 3);
 
     expect(tasks).toEqual([SERVING, NOT_SERVING, SERVING]);
     expect([raft, cluster]).toEqual([[SERVING], [SERVING]]);
   });
 
-  story("reports which node serves workers when leadership moves", async (mesh) => {
+  story("sees which node serves workers when leadership moves", async (mesh) => {
     const old = await mesh.leader();
     const [next = ""] = await mesh.followers();
     const atOld = watch(mesh, old, "mesh.v1.WorkerService");
     const atNext = watch(mesh, next, "mesh.v1.WorkerService");
-    await waitFor("both have answered", () => atOld.length + atNext.length === 2);
+    await waitFor("both nodes have reported their status", () => atOld.length + atNext.length === 2);
 
     await mesh.http.expectOk("POST", "/cluster/transfer", { to: next });
-    await waitFor("it has moved", () => atNext.at(-1) === SERVING);
+    await waitFor("the new leader serves workers", () => atNext.at(-1) === SERVING);
     await mesh.submitMany(1, { type: "note" });
 
     expect([atOld, atNext]).toEqual([
@@ -108,14 +108,14 @@ describe("a client that watches the health of a node", () => {
     ]);
   });
 
-  story("reports that a leaving node accepts no more clients", async (mesh) => {
+  story("sees that a draining node accepts no more clients", async (mesh) => {
     const follower = await mesh.follower();
     const tasks = watch(mesh, follower, "mesh.v1.TaskService");
     const raft = watch(mesh, follower, "raft.v1.RaftService");
-    await waitFor("it has answered", () => tasks.length + raft.length === 2);
+    await waitFor("both services have reported their status", () => tasks.length + raft.length === 2);
 
     await mesh.http.expectOk("POST", `/workers/${follower}/drain`);
-    await waitFor("it says so", () => tasks.at(-1) === NOT_SERVING);
+    await waitFor("the task service is not serving", () => tasks.at(-1) === NOT_SERVING);
     expect(raft).toEqual([SERVING]);
     await mesh.submitMany(1, { type: "note" });
     await mesh.stopNode(follower);

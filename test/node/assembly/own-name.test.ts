@@ -66,7 +66,7 @@ test("a voter's messages are not redirected to an empty process that registers u
   const address = "127.0.0.1:1";
   const writer = registry.writer({ ...record, address, startedAtMs: Date.now() }, undefined);
   await writer.start();
-  await waitFor("it is seen", () => registry.watch.get(voter)?.address === address);
+  await waitFor("the registry shows the new address", () => registry.watch.get(voter)?.address === address);
 
   // The two remaining nodes need each other for a quorum.
   mesh.kill(other);

@@ -108,7 +108,7 @@ describe("a leader's sessions", () => {
 });
 
 describe("a leader's sessions after a stall", () => {
-  /** A fake quorum that responds when the test tells it to. */
+  /** A fake quorum whose responses the test controls. */
   function quorum() {
     const asked: { readonly yes: () => void; readonly no: () => void }[] = [];
     const confirm = (): Promise<void> =>

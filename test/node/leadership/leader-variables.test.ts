@@ -133,7 +133,7 @@ describe("a mesh of version 3", () => {
     const items = [submission({ uniqueKey: "k", matchesFinished: true })];
     const value = { code: "not_upgraded", field: "matchesFinished" };
     const send = checkingVersions(
-      () => Promise.reject(new Error("it was sent")),
+      () => Promise.reject(new Error("the submission was unexpectedly sent")),
       (version) => Promise.resolve(version <= 3),
     );
 

@@ -22,8 +22,8 @@ function applierOn(redis: () => RedisPosition, leads = true) {
 }
 
 test.each([
-  ["an entry past the log's last", { index: 10, term: 2 }],
-  ["another entry than the log has there", { index: 8, term: 1 }],
+  ["an entry beyond the end of the log", { index: 10, term: 2 }],
+  ["an entry with a different term than the log's", { index: 8, term: 1 }],
 ])("a rollback is detected if Redis reflects %s", async (_, redis) => {
   const { applier, found } = applierOn(() => redis);
 
@@ -41,10 +41,10 @@ test("a deposed leader reports no rollback", async () => {
 });
 
 test.each([
-  ["reflects what the log has", { index: 9, term: 2 }],
+  ["matches the log", { index: 9, term: 2 }],
   ["is empty", { index: 0, term: 0 }],
-  ["is half restored", { index: -1, term: 0 }],
-  ["is behind what was compacted", { index: 3, term: 1 }],
+  ["is partially restored", { index: -1, term: 0 }],
+  ["is behind the compacted entries", { index: 3, term: 1 }],
 ])("no rollback is reported if Redis %s", async (_, redis) => {
   expect(await applierOn(() => redis).applier.appliedIndex()).toBe(redis.index);
 });

@@ -57,11 +57,11 @@ test("a node without a log reports that all members lost their data, and joins t
   const stopping = new AbortController();
 
   const belonging = belong(storage, undefined, stopping.signal);
-  await waitFor("it says what is lost", () => said.some((line) => line.includes("--from-redis")));
+  await waitFor("the node has logged how to recover the lost data", () => said.some((line) => line.includes("--from-redis")));
   const refounded = { meshId: "refounded", members: [{ id: "n2", address: "127.0.0.1:1" }] };
   await bench.node("n2", { ...refounded, supersedes: ["lost"] });
 
-  await waitFor("it asks the other mesh", () =>
+  await waitFor("the node has tried to contact the new mesh", () =>
     said.some((line) => line.includes("no connection") || line.includes("127.0.0.1:1")),
   );
   stopping.abort(new Error("enough"));
@@ -108,7 +108,7 @@ const foundWithoutRedis = (storage: RaftStorage): Promise<string> =>
 async function abandoned(storage: RaftStorage): Promise<string | undefined> {
   const stopped = new AbortController();
   const belongs = belong(storage, () => redis.kill(), stopped.signal);
-  await waitFor("it has an identity", () => storage.identity !== undefined);
+  await waitFor("the storage has an identity", () => storage.identity !== undefined);
   stopped.abort(new Error("stopped"));
   await belongs.catch(() => undefined);
   await storage.close();
@@ -116,11 +116,11 @@ async function abandoned(storage: RaftStorage): Promise<string | undefined> {
   return storage.identity?.meshId;
 }
 
-/** Returns whether the node first joined its mesh or logged that it is waiting for Redis. */
+/** Returns which happened first: the node joined its mesh, or it logged that it is waiting for Redis. */
 const belongsOrWaits = (belongs: Promise<unknown>): Promise<string> =>
   Promise.race([
     belongs.then(() => "belongs"),
-    waitFor("it waits", () => said.some((line) => line.includes("waiting for Redis")) && "waits"),
+    waitFor("the node has logged that it is waiting for Redis", () => said.some((line) => line.includes("waiting for Redis")) && "waits"),
   ]);
 
 test("a bootstrapping node waits until Redis has marked it as stateful", async () => {

@@ -18,9 +18,9 @@ function following(incarnation: number | undefined): Incarnations {
 }
 
 test.each([
-  ["of the log that stands for the name", 7, 7],
-  ["of one of which this node has yet to learn", 7, 9],
-  ["of a founder", undefined, 0],
+  ["from the incarnation in the membership", 7, 7],
+  ["from an incarnation that this node does not know yet", 7, 9],
+  ["from an initial member", undefined, 0],
 ])("all messages are accepted if they are %s", (_, known, incarnation) => {
   const messages = [answer, candidate, leader];
   expect(following(known).counting({ nodeId: "n2", incarnation }, messages)).toBe(messages);

@@ -23,7 +23,7 @@ describe("a process that asks to join", () => {
     expect(leader.has("n4")).toBe(false);
   });
 
-  test("is told the obstacle after a timeout, and its request is dropped", async () => {
+  test("receives the obstacle after a timeout, and its request is dropped", async () => {
     const answer = leader.ask(n4, obstacle);
 
     await vi.advanceTimersByTimeAsync(2_001);

@@ -78,7 +78,7 @@ test.for([
   expect(runsWithVerdict).toBeGreaterThan(20);
 });
 
-test("a close that is noticed late is not reported after the worker's exposure", async () => {
+test("a close that is noticed late causes no verdict before the worker aborts", async () => {
   const mesh = await started([1, 1]);
   FAULTS.lag(mesh.node("n1"));
   FAULTS.lockOut(mesh.node("n1"));
@@ -90,7 +90,7 @@ test("a close that is noticed late is not reported after the worker's exposure",
 });
 
 test.for(["kill", "lockOut"] as const)(
-  "cover between two inquiries that ends with a %s restarts the grace period",
+  "presence that returns between two inquiries and ends with a %s restarts the grace period",
   async (fault) => {
     for (let offsetMs = 0; offsetMs < 100; offsetMs += 10) {
       const mesh = await started([1, 1]);
@@ -189,7 +189,7 @@ test("a lease granted between two inquiries restarts the grace period", async ()
   expect(mesh.verdicts[0]).toBeGreaterThanOrEqual(mesh.lastGrantMs + 900);
 });
 
-test("repeated resets by a witness that gives no cover do not postpone the abort", async () => {
+test("repeated resets by a witness that has lost the leader do not postpone the abort", async () => {
   const mesh = await started([1, 1]);
   FAULTS.cutFromLeader(mesh.node("n2"));
   await pass(31_000);

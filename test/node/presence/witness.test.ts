@@ -28,7 +28,7 @@ test.for([
   expect(testimony()).toMatchObject({ closed });
 });
 
-test.for([0, 2])("a late ping on a stream abandoned after %i does not hide the next", (pings) => {
+test.for([0, 2])("a late ping on a stream abandoned after %i pings does not hide the next stream", (pings) => {
   const { witness, open, testimony } = setUp();
   const abandoned = open(pings);
   open(2);

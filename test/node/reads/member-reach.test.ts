@@ -10,23 +10,23 @@ const well: MemberSigns = {
 };
 
 test.each<[string, Partial<MemberSigns>, boolean]>([
-  ["one that answers is reachable", {}, true],
-  ["a leader has just begun to count answers anew", { recentActive: false }, true],
-  ["a new leader's workers are not attached yet", { recentActive: false, worker: undefined }, true],
-  ["a node that does not lead goes by the connection", { recentActive: undefined }, true],
+  ["a member that responds is reachable", {}, true],
+  ["a member is reachable just after the leader resets its activity flags", { recentActive: false }, true],
+  ["a member is reachable before its worker attaches to a new leader", { recentActive: false, worker: undefined }, true],
+  ["a node that is not the leader relies on the connection", { recentActive: undefined }, true],
   [
-    "the node itself needs no sign",
+    "the node itself is always reachable",
     { isSelf: true, recentActive: false, isConnected: false },
     true,
   ],
-  ["no connection, no answer", { recentActive: false, isConnected: false }, false],
+  ["a member with no connection and no response is unreachable", { recentActive: false, isConnected: false }, false],
   [
-    "a frozen process keeps its connection and lets its lease run out",
+    "a frozen member that stays connected but lets its lease expire is unreachable",
     { recentActive: false, worker: { connected: true, silent: true } },
     false,
   ],
   [
-    "a worker whose stream has ended",
+    "a silent member whose worker stream has closed is unreachable",
     { recentActive: false, worker: { connected: false, silent: false } },
     false,
   ],

@@ -29,7 +29,7 @@ const LONG_MS = 600_000;
 const NOTHING_ASKED = GetTaskRequest.decode(new Uint8Array());
 
 const unused = (): never => {
-  throw new Error("it is not needed");
+  throw new Error("unexpected call");
 };
 
 const NO_READER = {
@@ -253,7 +253,7 @@ test("a cancelled call stops waiting for Redis", async () => {
     caller.signal.addEventListener("abort", () => resolve(false)),
   );
   const waitFor = vi.fn<TaskReadsOptions["appliedWatch"]["waitFor"]>((_index, _ms, signal) =>
-    signal === caller.signal ? gone : Promise.reject(new Error("it would wait on")),
+    signal === caller.signal ? gone : Promise.reject(new Error("the wait did not receive the caller's signal")),
   );
   const watch = { applied: 1, furthest: 1, waitFor };
   const asked = { ...NOTHING_ASKED, id: "a", waitMs: LONG_MS, minIndex: 9 };

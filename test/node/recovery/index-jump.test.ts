@@ -15,7 +15,7 @@ test("a later restore starts above what an earlier one can have written, even wi
   expect(after(400 * DAY_MS + 1_000)).toBeGreaterThanOrEqual(after(400 * DAY_MS) + 1_000);
 });
 
-test("a clock that is behind still jumps, and passes a known index", () => {
+test("the index still jumps if the clock is behind, and exceeds a known index", () => {
   expect(after(-DAY_MS)).toBeGreaterThan(100_000_000);
   expect(after(-DAY_MS, 5e9)).toBeGreaterThan(5e9);
 });

@@ -87,14 +87,14 @@ test("the plan lists the tasks that the survivor lacks, and Redis is reset to th
   await mesh.leaderAmong(["n1", "n2", "n3"]);
   const behind = await mesh.follower();
   const [kept] = await mesh.submitMany(1, LATER);
-  await waitFor(`${behind} has it`, async () => {
+  await waitFor(`${behind} has replicated the task`, async () => {
     const { members } = await mesh.http.cluster();
     const indexes = members.map(({ matchIndex }) => matchIndex);
     return Math.min(...indexes) === Math.max(...indexes);
   });
   mesh.faults.isolate(behind);
   const lost = (await mesh.submitMany(3, LATER)).map(({ id }) => id);
-  await waitFor("Redis shows them", async () => (await statusesOf(lost)).length === 1);
+  await waitFor("Redis shows the new tasks", async () => (await statusesOf(lost)).length === 1);
   await disaster(...["n1", "n2", "n3"].filter((id) => id !== behind));
 
   const plan = await planOf(behind);
@@ -106,12 +106,12 @@ test("the plan lists the tasks that the survivor lacks, and Redis is reset to th
   await mesh.restart(behind);
   await mesh.whole(1);
   await mesh.healthy();
-  await waitFor("Redis has what the survivor has", async () => {
+  await waitFor("Redis matches the survivor's state", async () => {
     return (await statusesOf([kept?.id ?? ""]))[0] === "scheduled";
   });
   // Read through the gateway that acknowledged them, which has not restarted.
   for (const id of lost) {
-    await waitFor(`${id} is gone`, async () => {
+    await waitFor(`task ${id} is not found`, async () => {
       return (await mesh.http.call("GET", `/tasks/${id}`)).status === 404;
     });
   }
@@ -154,11 +154,11 @@ test("recovery from Redis alone restores tasks and settings, and reruns running 
   );
   const keptIndex = () =>
     mesh.redis.ask(async (client) => Number(await client.hget("{tm:test}:settings", "index")));
-  await waitFor("Redis has what was set before", async () => (await keptIndex()) > 0);
+  await waitFor("Redis has the initial settings", async () => (await keptIndex()) > 0);
   const before = await keptIndex();
   await mesh.http.expectOk("POST", "/queues/mail/pause");
-  await waitFor("Redis has what was set", async () => (await keptIndex()) > before);
-  await waitFor("Redis shows them all", async () => {
+  await waitFor("Redis has the queue's pause", async () => (await keptIndex()) > before);
+  await waitFor("Redis shows all scheduled tasks", async () => {
     const { scheduled } = await mesh.http.counts();
     return scheduled === 5;
   });
@@ -185,7 +185,7 @@ test("recovery from Redis alone restores tasks and settings, and reruns running 
   expect(await mesh.contradictions()).toEqual([]);
 });
 
-test("restoring a backup ends a live worker's attempts, and never repeats a fence", async () => {
+test("restoring a backup revokes a live worker's attempts, and never repeats a fence", async () => {
   mesh = await startMesh({ nodes: 1 });
   const assigned: TaskToRun[] = [];
   const workers: RawWorker[] = [];
@@ -196,7 +196,7 @@ test("restoring a backup ends a live worker's attempts, and never repeats a fenc
     const worker = new RawWorker(mesh.addressOf("n1"), (task) => assigned.push(task));
     worker.hello({ types: ["outside"], held, attachment: workers.push(worker) });
     worker.live();
-    await waitFor("it has a lease", () => worker.heard.some(({ $case }) => $case === "lease"));
+    await waitFor("the worker has a lease", () => worker.heard.some(({ $case }) => $case === "lease"));
     return worker;
   };
   await attach();
@@ -209,7 +209,7 @@ test("restoring a backup ends a live worker's attempts, and never repeats a fenc
   onTestFinished(() => events.close());
   await waitFor("the watcher is connected", () => events.isOpen);
   const [lost] = await mesh.submitMany(1, LATER);
-  await waitFor("it sees a task that is not in the backup", () => events.told.length > 0);
+  await waitFor("the watcher has seen a task that is not in the backup", () => events.told.length > 0);
 
   // The second restore finds the first one's mesh in Redis, and the third finds nothing.
   for (const losesRedis of [false, false, true]) {
@@ -231,7 +231,7 @@ test("restoring a backup ends a live worker's attempts, and never repeats a fenc
     });
     const child = mesh.submitAt("n1", { type: "note", parent: id, parentFence: old.fence });
     await expect(child).rejects.toThrow("no running attempt");
-    await waitFor("it runs", async () => (await statusesOf([id]))[0] === "running");
+    await waitFor("the task is running", async () => (await statusesOf([id]))[0] === "running");
     expect((await mesh.http.task(id)).history).toMatchObject([{ outcome: "handed_back" }]);
     expect((await mesh.http.call("GET", `/tasks/${lost?.id}`)).status).toBe(404);
     await waitFor("the watcher was reset", () => events.resets > 0);

@@ -18,7 +18,7 @@ test.each([
   ["no JSON", "sent", /result /],
   ["empty", "", /result /],
   ["too large", `"${"x".repeat(1_048_576)}"`, /has 1048578 bytes of JSON/],
-  ["nested without end", "[".repeat(101) + "]".repeat(101), /nested more than 100 levels/],
+  ["nested too deeply", "[".repeat(101) + "]".repeat(101), /nested more than 100 levels/],
 ])("a result that is %s fails the task without a retry", (_, text, message) => {
   expect(outcomeOf(text)).toMatchObject({
     $case: "failure",
@@ -39,7 +39,7 @@ test("a failure's text and retry delay are clamped to their limits", () => {
 
   const { outcome } = boundedReport(taskReport("a", 7, { $case: "failure", value }));
 
-  if (outcome?.$case !== "failure") throw new Error("it is no failure any more");
+  if (outcome?.$case !== "failure") throw new Error("expected a failure");
   expect(JSON.stringify(outcome.value).length).toBeLessThan(13_000);
   expect(outcome.value.retryAfterMs).toBe(86_400_000);
 });

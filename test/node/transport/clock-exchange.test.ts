@@ -31,7 +31,7 @@ function pass(ms: number): void {
 
 function sent(from: ClockExchange, to: string): ClockReading {
   const reading = from.toSend(to);
-  if (reading === undefined) throw new Error("nothing is told");
+  if (reading === undefined) throw new Error("there is no reading to send");
   return reading;
 }
 

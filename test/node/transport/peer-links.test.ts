@@ -41,7 +41,7 @@ beforeEach(async () => {
     credentials: new OwnLinks(table, SELF).credentials("messages", () => PEER),
   });
   links.send([message]);
-  await waitFor("the link stands", () => heard.length === 1 && links.isConnected(PEER));
+  await waitFor("the link is connected", () => heard.length === 1 && links.isConnected(PEER));
 });
 afterEach(async () => {
   links.close();
@@ -65,7 +65,7 @@ function startPeer(port: number, host = "127.0.0.1"): Promise<GrpcServer> {
 test("a peer's exit is detected on an idle link", async () => {
   await peer.close(0);
 
-  await waitFor("it is said to be gone", () => gone > 0);
+  await waitFor("the peer is declared gone", () => gone > 0);
   expect(unreachable).toBeGreaterThan(0);
   expect(links.isConnected(PEER)).toBe(false);
 });
@@ -73,13 +73,13 @@ test("a peer's exit is detected on an idle link", async () => {
 test("an idle link reconnects to a restarted peer", async () => {
   const { port } = peer;
   await peer.close(0);
-  await waitFor("it is said to be gone", () => gone > 1);
+  await waitFor("the peer is declared gone twice", () => gone > 1);
 
   peer = await startPeer(port);
 
-  await waitFor("the link stands again", () => links.isConnected(PEER));
+  await waitFor("the link has reconnected", () => links.isConnected(PEER));
   links.send([message]);
-  await waitFor("messages pass", () => heard.length === 2);
+  await waitFor("the second message has arrived", () => heard.length === 2);
 });
 
 test("a link reconnects when the peer's name resolves to a new address", async () => {
@@ -100,14 +100,14 @@ test("a link reconnects when the peer's name resolves to a new address", async (
   });
   try {
     byName.send([message]);
-    await waitFor("the link stands", () => byName.isConnected(PEER));
+    await waitFor("the link is connected", () => byName.isConnected(PEER));
     await peer.close(0);
-    await waitFor("it is noticed", () => !byName.isConnected(PEER));
+    await waitFor("the link has disconnected", () => !byName.isConnected(PEER));
 
     peer = await startPeer(port, "127.0.0.2");
     behindName = "127.0.0.2";
 
-    await waitFor("the link stands again", () => byName.isConnected(PEER));
+    await waitFor("the link has reconnected", () => byName.isConnected(PEER));
   } finally {
     byName.close();
     lookup.mockRestore();
@@ -119,25 +119,25 @@ test("a peer is not declared gone while its port still accepts connections", asy
   await peer.close(0);
   const ends = await acceptAndEnd(port);
   try {
-    await waitFor("it is tried", () => ends.count >= 1);
+    await waitFor("the link has tried to connect", () => ends.count >= 1);
     const before = gone;
-    await waitFor("it was tried again and again", () => ends.count >= 4);
+    await waitFor("the link has tried to connect four times", () => ends.count >= 4);
     expect(gone).toBe(before);
   } finally {
     ends.server.close();
   }
 });
 
-test("hearing from a peer triggers an immediate reconnect, despite the backoff", async () => {
+test("a message from a peer triggers an immediate reconnect, despite the backoff", async () => {
   const { port } = peer;
   await peer.close(0);
   const ends = await acceptAndEnd(port);
   try {
-    await waitFor("it was tried again and again", () => ends.count >= 4);
+    await waitFor("the link has tried to connect four times", () => ends.count >= 4);
     // Otherwise the link backs off for up to a second each time.
     for (let times = 0; times < 40; times += 1) {
       const before = ends.count;
-      await waitFor("it is tried", () => {
+      await waitFor("the link has tried to connect again", () => {
         links.heardFrom(PEER);
         return ends.count > before;
       });
@@ -164,7 +164,7 @@ test("a partition does not declare the peer gone, and messages arrive once it he
   });
   onTestFinished(() => uncut.close());
   uncut.send([{ ...message, from: other }]);
-  await waitFor("the other link has delivered", () => heard.length > 1);
+  await waitFor("the other link has delivered its message", () => heard.length > 1);
   expect(heard.map(({ from }) => from)).toEqual([SELF, other]);
 
   table.heal();
