@@ -203,7 +203,10 @@ export class TaskChanges {
     return { $case: "retry", value: { taskIds, onlyDead, awaitsDependencies, ...family } };
   }
 
-  /** Waits until Redis has the entry at `index`. @throws QueueError "redis_unavailable", with the message */
+  /**
+   * Waits until Redis has applied the entry at `index`. @throws QueueError "redis_unavailable" with the given
+   * message
+   */
   async reflected(index: number, otherwise: string): Promise<void> {
     if (
       await this.#options.appliedWatch.waitFor(index, APPLY_MS + (this.#options.slackMs?.() ?? 0))

@@ -1,8 +1,8 @@
-// While this node leads, probes silent nodes, directly and through peers. A node that is reached is told to
-// release its tasks before its lease expires.
+// While this node leads, probes silent nodes, directly and through peers. A node that is reached is instructed
+// to release its tasks before its lease expires.
 //
-// A probe never declares a node lost. Its tasks are released only once it confirms that it gave them up, or
-// once its lease has certainly expired.
+// A probe never declares a node lost. Its tasks are released only once it confirms that it has abandoned them,
+// or once its lease has certainly expired.
 import type { ProbeRequest, ProbeResponse } from "../../gen/mesh/v1/liveness_service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
@@ -13,7 +13,7 @@ import type {
 } from "../../queue/leader/worker-directory.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 
-/** Fractions of the lease without a keepalive after which a node is probed, and told to release its tasks. */
+/** Fractions of the lease without a keepalive after which a node is probed, and its lease revoked. */
 const SUSPECT_AFTER = 0.7;
 const REVOKE_AFTER = 0.85;
 /** Probe timeouts as fractions of the lease, for direct and relayed probes. */
@@ -41,11 +41,11 @@ export interface WorkerProbesOptions {
   readonly meshId: string;
   /** The short lease, to which the fractions above refer. */
   readonly leaseMs: number;
-  /** A node is not told to release its tasks until this lease has nearly expired. Default: the short one. */
+  /** A node's lease is not revoked until this long lease has nearly expired. Default: the short one. */
   readonly longLeaseMs?: number;
   /** Further silence to tolerate while the nodes are short of CPU time. Default: none. */
   readonly slackMs?: () => number;
-  /** Undefined while this node does not lead, or its leadership is in doubt. */
+  /** Undefined while this node does not lead, or its leadership is unconfirmed. */
   readonly leader: () => ProbingLeader | undefined;
   readonly term: () => number;
   /** Last entry of this node's log, committed or not. */
@@ -194,7 +194,7 @@ export class WorkerProbes {
     reachability: Reachability,
   ): void {
     leader.workers.setReachability(worker.id, reachability);
-    // If another process responds under its name, that says nothing about the previous process.
+    // A response from another process with the same name proves nothing about the previous process.
     if (!revoked || revocation === undefined || startedAtMs !== worker.hello.startedAtMs) return;
     const tasks = leader.attempts.revoked(worker.id, revocation.index, reports);
     if (tasks === 0) return;

@@ -23,14 +23,14 @@ export interface BootstrapOptions {
   readonly address: string;
   /** Name of the mesh. */
   readonly mesh: string;
-  /** Nodes that form a new mesh together. */
+  /** The number of nodes that bootstrap a new mesh together. */
   readonly expect: number;
   /** How many of them vote. */
   readonly voters: number;
   readonly registry: Pick<Registry, "form" | "watch">;
   readonly writer: RegistryWriter;
   readonly storage: RaftStorage;
-  /** To other nodes. */
+  /** Clients for calls to other nodes. */
   readonly clients: ClientPool;
   readonly logger: Logger;
   readonly signal: AbortSignal;

@@ -1,4 +1,4 @@
-// Holds pending join requests. Each is admitted, or times out with what it is waiting for. Two processes with
+// Holds pending join requests. Each is admitted, or times out with the reason for the delay. Two processes with
 // the same name are never both admitted.
 import { QueueError } from "../../contract/errors.js";
 

@@ -1,5 +1,5 @@
-// The leader's half of crash detection: it asks every member about workers that own tasks and are not
-// attached. Any doubt leaves the worker its lease.
+// The leader's half of crash detection. It queries every member about workers that own tasks and are not
+// attached. If the evidence is inconclusive, the worker keeps its lease.
 import type { InquiryResult } from "../api/workers/presence-service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { WorkerDirectory } from "../../queue/leader/worker-directory.js";
@@ -13,18 +13,21 @@ import {
 
 const ROUND_MS = 100;
 /**
- * A member that misses a round restarts the grace period, and the evidence may expire before that ends.
- * So a round waits for as long as a stalled member's evidence is valid.
+ * A member that misses a round restarts the grace period, and the evidence may expire before that ends. A round
+ * therefore waits for as long as a stalled member's evidence is valid.
  */
 const WORKER_INQUIRY_MS = HEALTHY_MS;
-/** A node's closed port is proof without the other members, so they must not hold up the round. */
+/** A node's closed port is proof without the other members, so they must not delay the round. */
 const NODE_INQUIRY_MS = 1_000;
 
 /** One way to prove that a worker no longer runs its tasks (decision 22). */
 interface Proof {
   readonly evidence: "closed" | "closedWithLongGrace";
   readonly graceMs: number;
-  /** A node's closed port shows that it is dead. Otherwise the worker is dead or has aborted. */
+  /**
+   * Whether the proof is a node's closed port, which shows that it is dead. Otherwise the worker is either dead
+   * or has aborted its tasks.
+   */
   readonly byPort: boolean;
 }
 
@@ -57,10 +60,13 @@ export interface CrashDetectorOptions {
   readonly monotonicMs: () => number;
 }
 
-/** One per term of a leader. */
+/** Use a new instance for each term of leadership. */
 export class CrashDetector {
   readonly #options: CrashDetectorOptions;
-  /** Since when every round has found a worker absent, by the proof's evidence and the worker. */
+  /**
+   * The time since which every round has found a worker absent, keyed by the proof's evidence and the worker
+   * ID.
+   */
   #absentSinceMs = new Map<string, number>();
   /** Members that responded in the previous round. */
   #responders: readonly string[] = [];
@@ -112,10 +118,11 @@ export class CrashDetector {
         const absentForMs = absenceOf(id, proof, results);
         if (absentForMs === undefined) continue;
         const key = `${proof.evidence} ${id}`;
-        // A member that is gone cannot report the cover that it gave since the previous round.
+        // A member that stopped responding cannot report whether the worker was connected to it since the
+        // previous round.
         if (hasLostWitness && !proof.byPort) before.delete(key);
-        // The responses are not simultaneous: only the time from the end of one round to the start of a
-        // later one is known to be free of cover at every member.
+        // The responses are not simultaneous. The worker is known to be absent at every member only from the
+        // end of one round to the start of a later one.
         const sinceMs = Math.max(before.get(key) ?? endMs, endMs - absentForMs, lastAttachedMs);
         this.#absentSinceMs.set(key, sinceMs);
         isCrashed ||= startMs - sinceMs >= proof.graceMs;
@@ -136,7 +143,7 @@ function absenceOf(
   let isClosed = false;
   let absentForMs = Infinity;
   for (const [member, result] of results) {
-    // That member may be covering the worker.
+    // The worker may still be connected to that member.
     if (result.kind === "unreachable" && member !== workerId && !byPort) return undefined;
     const testimony = result.kind === "answered" ? result.testimonies.get(workerId) : undefined;
     if (testimony === undefined) continue;

@@ -1,4 +1,4 @@
-// What one node has seen of the presence streams of workers.
+// Records the presence streams that workers hold open to this node, as evidence for crash detection.
 import type { PresenceWitness } from "../api/workers/presence-service.js";
 import type { HoldRequest, Testimony } from "../../gen/mesh/v1/presence_service.js";
 import { QueueError, requireThat } from "../../contract/errors.js";

@@ -11,7 +11,10 @@ import type { TaskFeed } from "./task-feed.js";
 /** The initial and maximum delay of the exponential backoff while Redis is unavailable. */
 const AWAY_RETRY_MS = 50;
 const MAX_AWAY_RETRY_MS = 800;
-/** A waiting task is read again after every Settle. With many dependencies, the reads are spaced out. */
+/**
+ * A waiting task is read again after every Settle command. The reads are spaced out by 1 ms for every this many
+ * dependencies.
+ */
 const WAITS_PER_PAUSE_MS = 20;
 
 export interface AwaitedEndParts {

@@ -22,7 +22,7 @@ export interface TaskWatch {
 
 export class TaskFeed {
   readonly #waiters = new Map<string, Set<Ended>>();
-  /** Waiters whose task may have dependencies. The log does not say which such tasks a Settle finishes. */
+  /** Waiters whose task may have dependencies. The log does not record which such tasks a Settle finishes. */
   readonly #dependent = new Set<Ended>();
   #waiting = 0;
 

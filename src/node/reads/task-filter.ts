@@ -142,10 +142,10 @@ function statusesOf(action: TaskAction): readonly TaskStatus[] {
   return [];
 }
 
-// Validates the queue name in a request.
 
 /**
- * @param queue empty: every queue
+ * Validates the queue name in a request.
+ * @param queue empty for all queues
  * @throws QueueError "invalid_field"
  */
 export function requireQueueName(queue: string): void {

@@ -53,7 +53,7 @@ const MAX_PAGE = 1_000;
 const COUNT_MS = 500;
 /** How long a read waits for Redis to catch up. The caller's deadline is only slightly longer. */
 const FRESHNESS_MS = 1_500;
-/** The same for a list, which bounds its delay under continuous writes. */
+/** The catch-up timeout for a list, which limits its delay under continuous writes. */
 const LIST_FRESHNESS_MS = 250;
 /** Retry delay if the Redis server being read is behind the index that another one published. */
 const BEHIND_RETRY_MS = 50;
@@ -194,10 +194,9 @@ export class NodeTaskReads implements TaskReads {
   }
 
   /**
-   * A page of a task's steps. Steps of earlier attempts precede the fence in the log, so a replay
-   * needs no round trip to the leader. The steps of a first attempt are acknowledged before Redis
-   * has them, so any other read does.
-   * @throws QueueError "not_found", "already_ended", "invalid_cursor", "no_leader", "redis_unavailable"
+   * A page of a task's steps. Steps of earlier attempts precede the fence in the log, so a replay needs no
+   * round trip to the leader. Any other read needs one, because the steps of a first attempt are acknowledged
+   * before Redis has them.
    */
   async steps({ id, fence, cursor }: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
     const { reader, appliedWatch, machine } = this.#options;
@@ -294,10 +293,10 @@ export class NodeTaskReads implements TaskReads {
   }
 
   /**
-   * Before reporting that a task does not exist, reads again as of everything committed.
+   * Finds a task. Before reporting that it does not exist, reads again as of everything committed.
    *
    * @param byMs the deadline for waiting for Redis, on the monotonic clock
-   * @param signal aborted when the caller has left
+   * @param signal aborted when the caller cancels
    */
   async #find(id: string, shows: number, byMs: number, signal?: AbortSignal): Promise<Task> {
     const { redisConnected } = this.#options;

@@ -56,8 +56,8 @@ export function objectionOf(
 }
 
 // A recovered data directory. It is built in a staging directory and renamed once it is complete and synced. A
-// node started from a partial one could vote with an older state than it had promised. It could also bootstrap
-// an empty mesh and overwrite Redis, the last copy of the queue.
+// node started from a partial one could vote with an older state than it had acknowledged. It could also
+// bootstrap an empty mesh and overwrite Redis, the last copy of the queue.
 
 export class NewFolder {
   private constructor(

@@ -3,7 +3,7 @@
 import { MAX_INDEX } from "../../queue/state/committed-entry.js";
 import { RecoveryRefused } from "./errors.js";
 
-/** More entries than a mesh sustains: under load, commands share an entry. */
+/** An upper limit on the rate at which a mesh writes entries. Under load, commands share an entry. */
 const PEAK_ENTRIES_PER_MS = 10;
 /** After this time the jump grows more slowly, so that a very old backup still fits in the index range. */
 const PEAK_MS = 30 * 86_400_000;
@@ -20,9 +20,9 @@ export interface JumpEvidence {
 }
 
 /**
- * The result for one source grows faster than a log does. A second restore of a backup therefore starts
- * above the fences of the first, even if nothing remains of that mesh. To keep it so, `knownIndex` counts
- * only if it disproves the estimate.
+ * Returns the index at which the recovered log continues. For one source it grows faster than a log does. A
+ * second restore of a backup therefore starts above the fences of the first, even if nothing remains of that
+ * mesh. To preserve this, `knownIndex` counts only if it disproves the estimate.
  *
  * @param last the last entry that survives
  * @throws RecoveryRefused if the index would be too high

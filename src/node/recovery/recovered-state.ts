@@ -120,8 +120,8 @@ async function* framesOf({ snapshot, entries }: Salvage): AsyncGenerator<Frame, 
 }
 
 /**
- * The attempts that Redis may show as running once it has loaded the frames. The assignment table cannot
- * tell: Redis has no copy of it, and that of a snapshot can be ahead of the surviving log. Cancelled
+ * The attempts that Redis may show as running once it has loaded the frames. The assignment table cannot be
+ * used for this: Redis has no copy of it, and a snapshot's table can be ahead of the surviving log. Cancelled
  * attempts stay listed, because releasing them changes nothing.
  */
 class RunningFences {

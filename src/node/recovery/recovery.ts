@@ -70,7 +70,7 @@ export async function planFromSurvivor(
   return { folder, nodeId: serverId, meshId, meshName, remains, others, objection, ...asked };
 }
 
-/** Why a plan must not be carried out, or undefined if it may be. */
+/** Why a plan must not be carried out, or undefined if it is safe. */
 export function obstacleOf(plan: SurvivorPlan): string | undefined {
   const alive = plan.others.find(({ isVoter, isAlive }) => isVoter && isAlive);
   if (alive !== undefined) {
@@ -90,7 +90,7 @@ export function obstacleOf(plan: SurvivorPlan): string | undefined {
   return `${registered.id} was registered in Redis a moment ago and may still be running; retry in 10 s`;
 }
 
-/** The meshes that earlier recoveries made of this one, if the last of them still owns Redis. */
+/** The meshes that replaced this one in earlier recoveries, if the last of them still owns Redis. */
 function successorsOf(meshId: string, redis: RedisEvidence | undefined): readonly string[] {
   if (redis?.meshId === undefined || !redis.supersedes.includes(meshId)) return [];
   return [...redis.supersedes, redis.meshId];
@@ -109,7 +109,8 @@ export interface Recovered {
 }
 
 /**
- * If it is interrupted, no node starts on the folder, and it can be repeated.
+ * Recovers the mesh from a survivor's disk. If it is interrupted, no node starts on the folder, and it can be
+ * repeated.
  * @param meshName the name of the new mesh; the old one may have had another
  * @throws RecoveryRefused, DataFolderLocked, StorageFailure, VersionTooNew
  */
@@ -135,7 +136,8 @@ export async function recoverFromSurvivor(
 
 /**
  * Unpacks a backup into a staging directory, where it is recovered like a survivor's disk before it is moved
- * into place. It must not start unrecovered, because its node has made promises since the backup.
+ * into place. It must not start unrecovered, because its node may have voted or acknowledged entries since the
+ * backup.
  * @throws RecoveryRefused
  */
 export async function unpackAside(
@@ -241,7 +243,7 @@ async function requireNobody(
   );
 }
 
-/** A disk has acknowledged entries that may not have reached Redis. */
+/** Rejects if any disk survives, because it has acknowledged entries that may not have reached Redis. */
 async function requireNoDisk(nodes: string): Promise<void> {
   const survivors = (await disksIn(nodes)).map(({ id }) => id);
   if (survivors.length === 0) return;

@@ -18,7 +18,7 @@ export interface RedisEvidence {
   /** The last entry that Redis reflects: 0 for none, or negative after an incomplete restore. */
   readonly index: number;
   readonly term: number;
-  /** Submitted by entries past the survivor's last one. */
+  /** The tasks submitted by entries after the survivor's last one. */
   readonly tasksPast: { readonly count: number; readonly ids: readonly string[] };
   /** The mesh in the registry, if any. */
   readonly meshId: string | undefined;

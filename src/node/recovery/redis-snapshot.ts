@@ -20,7 +20,7 @@ export interface RedisSnapshot extends Salvage {
 }
 
 /**
- * Reads all of the mesh's data in Redis. Every node must be gone, so that nothing writes meanwhile.
+ * Reads all of the mesh's data in Redis. Every node must be stopped, so that nothing writes meanwhile.
  * @param aside a temporary file for the data, which may not fit in memory
  * @throws RecoveryRefused, RedisUnavailable, DumpLost
  */

@@ -14,7 +14,7 @@ import { DefinitionQueue, type DefinitionSources } from "../../worker/agent/defi
 const MESSAGE_LENGTH = 524_288;
 /** The limit starts here on each stream and doubles, so that a proxy's limit lets some tasks through. */
 const FIRST_MESSAGE_LENGTH = 32_768;
-/** Tasks in one message. Their metadata and dependencies take room too. */
+/** Maximum tasks in one message, because their metadata and dependencies also take space. */
 const MESSAGE_TASKS = 200;
 
 export interface DeliveriesOptions extends DefinitionSources {
@@ -23,7 +23,7 @@ export interface DeliveriesOptions extends DefinitionSources {
   readonly send: (tasks: TaskToRun[]) => void;
   /** Called for an attempt that cannot be decrypted, and so is not sent. */
   readonly refuse: (running: RunningTask, reason: CannotOpen) => void;
-  /** A prefetched task could not be sent in time. */
+  /** Called for a prefetched task that could not be sent in time. */
   readonly giveBack: (running: RunningTask) => void;
   /** Whether the queue runs the tasks of each key in order. Default: none does. */
   readonly isOrdered?: ((queue: string) => boolean) | undefined;

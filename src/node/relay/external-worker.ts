@@ -78,9 +78,12 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   readonly #held: Map<string, number>;
   readonly #silence: NodeJS.Timeout;
   #hello: ExternalWorkerHello;
-  /** Not sent yet. Bounded by the worker's slots, because new attempts wait behind them. */
+  /**
+   * Attempt endings that are not sent yet. Bounded by the worker's slots, because new attempts wait behind
+   * them.
+   */
   #endings: AttemptEnding[] = [];
-  /** Newest entry that has changed something for the worker. */
+  /** Index of the newest entry that changed one of the worker's attempts. */
   #changedIndex = 0;
   #channel: LinkChannel | undefined;
   /** The newest lease that arrived while a write was pending. */
@@ -294,7 +297,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
 
   #deliver(running: RunningTask): void {
     if (!this.#options.connection.reaches(running.assignment.queue)) return;
-    // It must not overtake tasks that are on their way back to the queue.
+    // A prefetched task must not overtake tasks that are being handed back to the queue.
     if (isPrefetched(running) && this.#refused.size > 0)
       this.#refused.add(handBackReport(running, UNSTARTED));
     else this.#deliveries.add(running);

@@ -27,7 +27,7 @@ const LEVELS: ReadonlySet<string> = new Set<LogLevel>(["debug", "info", "warn", 
 /** A timestamp that is off by more than this is replaced, because the worker's clock may be wrong. */
 const MAX_CLOCK_ERROR_MS = 86_400_000;
 
-/** Makes a report fit for the log. An invalid result becomes a non-retryable failure. */
+/** Truncates a report to the limits of the log. An invalid result becomes a non-retryable failure. */
 export function boundedReport(report: TaskReport): TaskReport {
   return { ...report, outcome: boundedOutcome(report.outcome) };
 }

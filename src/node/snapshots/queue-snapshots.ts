@@ -33,8 +33,8 @@ import {
 } from "../../raft/index.js";
 
 /**
- * The pause before a node asks again while another takes its snapshot. It keeps halving, so that the node
- * that has waited longest, and whose log is largest, is usually next.
+ * The retry delay while another node takes its snapshot. It keeps halving, so that the node that has waited
+ * longest, and whose log is largest, is usually next.
  */
 const BUSY_RETRY = { firstMs: 250, halvesAfterMs: 15_000, minMs: 10 };
 /**

@@ -137,7 +137,7 @@ export class TaskWhy {
     if (key === undefined) {
       return { ahead: await this.#unlessAway(() => queues.tasksAhead(id, queue, priority)) };
     }
-    // Keys take turns, so the position in the queue does not predict the wait.
+    // Keys are served round-robin, so the position in the queue does not predict the wait.
     const heads = await this.#unlessAway(() => reader.keyHeads([{ queue, key }]));
     return { ahead: undefined, keyHeadId: heads?.[0]?.task.id };
   }

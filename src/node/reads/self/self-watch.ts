@@ -33,7 +33,7 @@ export class SelfWatch {
     this.#standing = standing;
   }
 
-  /** Yields everything newer than `known`, until `signal` is aborted or the node stops. */
+  /** Yields everything after the position in `known`, until `signal` is aborted or the node stops. */
   async *watch(known: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse> {
     const ended = AbortSignal.any([signal, this.#closing.signal]);
     const { process } = this.#nodeEventLog;
