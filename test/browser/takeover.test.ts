@@ -31,7 +31,7 @@ describe.skipIf(chromiumPath === undefined)("a takeover in a browser (needs chro
     const frames = [await page.screenshot()];
 
     await http.expectOk("POST", `/chaos/nodes/${old}`, { action: "kill" });
-    // Not the old leader's own election, which may have taken more than one term.
+    // Exclude the old leader's own election, which may have taken more than one term.
     await happening(new RegExp(`(?!${old})n\\d won term`)).waitFor();
     await http.expectOk("DELETE", "/chaos");
     await happening(`${old} restarted`).waitFor();

@@ -35,7 +35,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
       left = left.filter((_, at) => at >= BATCH || results[at]?.task === undefined);
       return left.length === 0;
     };
-    await waitFor("all are accepted", submitSome, 90_000);
+    await waitFor("all tasks are accepted", submitSome, 90_000);
   }
 
   test("a task is submitted from the page and followed to completion", async () => {
@@ -45,7 +45,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await page.getByRole("link", { name: "Submit a task" }).click();
     await page.getByRole("combobox", { name: "Type", exact: true }).selectOption("mail");
     const data = page.getByLabel("Data");
-    await waitFor("the last data is the example", async () =>
+    await waitFor("the form offers the last task's data as an example", async () =>
       (await data.inputValue()).includes('"ada"'),
     );
 
@@ -79,7 +79,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await page.getByText("completed: 30d").waitFor();
 
     await page.getByRole("button", { name: "Edit…" }).click();
-    // Saving other fields must not bring back the data that the dialog shows.
+    // Saving other fields must not restore the stale data that the dialog shows.
     const debounce = { key: "doc 1", delayMs: 3_600_000 };
     const { id } = await http.submit({ type: "mail", data: { to: "newer" }, debounce });
     await page.getByLabel("Start in").fill("0");
@@ -122,7 +122,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
       return { type: "mail", idempotencyKey: `mail ${at}`, data };
     });
     await submitAll(tasks);
-    await waitFor("they have failed", async () => (await found("dead")) === FAILED, 90_000);
+    await waitFor("the failing tasks are dead", async () => (await found("dead")) === FAILED, 90_000);
     const window = await shown.browser.open("tasks");
     const { page } = window;
 

@@ -58,7 +58,7 @@ describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () =>
       await window.close();
 
       expect(breaches).toEqual([]);
-      expect(others, "views that are missing in VIEWS").toEqual([]);
+      expect(others, "views that are missing from VIEWS").toEqual([]);
     },
   );
 });
@@ -79,7 +79,7 @@ async function someWork({ http }: MeshProcess): Promise<void> {
   const schedule = { cron: "0 7 * * 1-5", timezone: "Europe/Berlin", task: { type: "process" } };
   await http.expectOk("PUT", "/schedules/morning-report", schedule);
   if (isKept) {
-    // A backlog that drains gives the charts in the pictures some history.
+    // A backlog that drains gives the charts in the screenshots some history.
     const backlog = Array.from({ length: 700 }, (_, at) => ({
       type: "sleep",
       data: { ms: 400 + ((at * 37) % 900) },

@@ -54,7 +54,7 @@ interface TaskView {
   readonly error: { readonly message: string } | null;
 }
 
-describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)", () => {
+describe.skipIf(chromiumPath === undefined)("queues, dead letters and schedules in a browser (needs chromium)", () => {
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-browser-"));
   const handlers = path.join(folder, "handlers.mjs");
   writeFileSync(handlers, HANDLERS);
@@ -81,7 +81,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await row.getByRole("button", { name: "Resume mail" }).click();
 
     await row.getByText("open").waitFor();
-    await waitFor("it has run", async () => (await read(id)).status === "completed");
+    await waitFor("the task has completed", async () => (await read(id)).status === "completed");
     expect(await window.breaches()).toEqual([]);
     await window.close();
   }, 60_000);
@@ -175,7 +175,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await question.getByRole("button", { name: "Retry 3" }).click();
 
     await page.getByRole("status").getByText("3 tasks retried").waitFor();
-    await waitFor("each has run again", async () => {
+    await waitFor("every retried task has completed", async () => {
       const tasks = await Promise.all(dead.map(({ id }) => read(id)));
       return tasks.every(({ status }) => status === "completed");
     });
@@ -239,7 +239,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await window.close();
   }, 60_000);
 
-  test("an interval with a limit is created, finishes, and is reached by a name with a colon", async () => {
+  test("an interval schedule with a run limit and a colon in its name is created and finishes", async () => {
     const window = await shown.browser.open("schedules?new=yes");
     const { page } = window;
 
@@ -257,7 +257,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await window.close();
   }, 60_000);
 
-  test("a schedule shows its skips and links to its last real task", async () => {
+  test("a schedule shows its skipped runs and links to its last submitted task", async () => {
     const { http } = shown.mesh;
     await http.expectOk("POST", "/queues/stopped/pause");
     const task = { type: "process", queue: "stopped", uniqueKey: "u" };

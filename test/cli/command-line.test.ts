@@ -75,7 +75,7 @@ beforeAll(async () => {
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
   const address = server.address();
-  if (address === null || typeof address === "string") throw new Error("no port");
+  if (address === null || typeof address === "string") throw new Error("the server has no port");
   url = `http://127.0.0.1:${address.port}`;
 }, 120_000);
 afterAll(() => void server.close());
@@ -131,7 +131,7 @@ attempt 1 on n3 (entry 58)
     let text = "";
     child.stdout?.on("data", (chunk: Buffer) => (text += chunk.toString()));
     try {
-      await waitFor("two changes are shown", () => text.split("\n").length > 2);
+      await waitFor("two changes are printed", () => text.split("\n").length > 2);
     } finally {
       child.kill("SIGKILL");
     }

@@ -42,7 +42,7 @@ export class FakeGateway {
 
   get url(): string {
     const address = this.#server.address();
-    if (address === null || typeof address === "string") throw new Error("it does not listen");
+    if (address === null || typeof address === "string") throw new Error("the fake gateway is not listening");
     return `http://127.0.0.1:${address.port}`;
   }
 

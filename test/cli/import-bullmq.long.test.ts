@@ -284,7 +284,7 @@ describe.each([
     expect(await queue.getJobScheduler("odd")).toMatchObject({ iterationCount: 2 });
   });
 
-  test("flows stay, including a parent that holds its children's results", async () => {
+  test("flows stay in Redis, including a parent that holds its children's results", async () => {
     const flows = closing(new FlowProducer(redis()));
     const node = { ...PROCESS, queueName: name };
     const { job: parent } = await flows.add({ ...node, children: [node] });
@@ -297,7 +297,7 @@ describe.each([
     expect(Object.values(await parent.getChildrenValues())).toEqual(["done"]);
   });
 
-  test("--drain keeps what changed during or after an import", async () => {
+  test("--drain keeps the jobs and schedulers that changed during or after an import", async () => {
     const add = () => queue.add("process", {}, { delay: HOUR_MS });
     const [edited, reprioritized, postponed, promoted] = await Promise.all([
       add(),

@@ -68,7 +68,7 @@ describe("a port in use", () => {
     );
   });
 
-  test("is reported with its holder when listening fails", async () => {
+  test("is reported with the process that holds it when listening fails", async () => {
     const { connection, port } = await connect();
 
     expect(exitLineOf(new PortTaken("127.0.0.1", port, undefined))).toMatch(
@@ -133,8 +133,8 @@ describe("a process left over from the previous mesh", () => {
   });
 
   test.each([
-    ["of another mesh", ["node"], "/another/folder"],
-    ["that is no part of one", ["tasks"], undefined],
+    ["that belongs to another mesh", ["node"], "/another/folder"],
+    ["that is not a mesh process", ["tasks"], undefined],
   ])("does not include a process %s", async (_which, args, dataDir) => {
     await startListener(args, dataDir ?? folder);
 

@@ -38,7 +38,7 @@ async function startPair(what: string): Promise<{ parent: ChildProcess; childPid
 describe("a child whose parent gets SIGKILL", () => {
   test.each([
     ["is busy", "for (;;);"],
-    ["takes its time to stop", "process.on('SIGTERM', () => {}); setInterval(() => {}, 1000);"],
+    ["is slow to stop", "process.on('SIGTERM', () => {}); setInterval(() => {}, 1000);"],
   ])("exits even if it %s", async (_how, what) => {
     const { parent, childPid } = await startPair(what);
     expect(isRunning(childPid)).toBe(true);

@@ -26,7 +26,7 @@ describe("taskmesh probe", () => {
     expect(ready.stderr).toContain("the mesh has no leader");
   });
 
-  test("otherwise checks the node, which is live but not ready without a leader", async () => {
+  test("checks the node if no gateway is listening; a node without a leader is live but not ready", async () => {
     const [nobody = 0] = await freePorts(1);
     const { address, health } = await startNode();
     health.setServing("raft.v1.RaftService", true);

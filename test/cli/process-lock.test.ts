@@ -101,7 +101,7 @@ describe("a process lock", () => {
 
   test("is reported as lost if it is taken from a stalled process", async () => {
     const attempt = await tryLock(folder, "up");
-    if (attempt.kind !== "taken") throw new Error("the folder is new");
+    if (attempt.kind !== "taken") throw new Error("expected to acquire the lock in a new folder");
     for (const name of readdirSync(folder)) rmSync(path.join(folder, name));
 
     await expect(attempt.lock.lost).resolves.toBeUndefined();

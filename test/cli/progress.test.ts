@@ -27,7 +27,7 @@ const url = (): string => {
   return `http://127.0.0.1:${typeof address === "object" ? address?.port : ""}`;
 };
 const respondWith = async (body: unknown): Promise<void> => {
-  const response = await waitFor("it is asked", () => asked.shift());
+  const response = await waitFor("a request has arrived", () => asked.shift());
   response.writeHead(200, { "content-type": "application/json" });
   response.end(JSON.stringify(body));
 };
@@ -80,13 +80,13 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
   });
 
   test.each([
-    ["one call", "workers --url http://HOST", "waiting for a response from http://"],
-    ["a call that changes something", "transfer --url http://HOST", "waiting for a response from"],
+    ["a single call", "workers --url http://HOST", "waiting for a response from http://"],
+    ["a call that changes state", "transfer --url http://HOST", "waiting for a response from"],
     ["a search", "tasks --type mail --url http://HOST", "0 tasks searched, 0 found"],
-    ["errors by group", "dead-letters groups --url http://HOST", "0 dead letters searched"],
-    ["a look into Redis", "redis --redis redis://HOST", "waiting for redis://"],
+    ["a dead-letter grouping", "dead-letters groups --url http://HOST", "0 dead letters searched"],
+    ["a Redis inspection", "redis --redis redis://HOST", "waiting for redis://"],
     ["an import", "import bullmq redis://HOST --queue mail", "waiting for Redis at"],
-    ["a call of a node", "call mesh.v1.TaskService/GetTask --node HOST", "waiting for a response"],
+    ["a gRPC call to a node", "call mesh.v1.TaskService/GetTask --node HOST", "waiting for a response"],
   ])("%s shows what it is waiting for while the server is silent", async (_, line, shown) => {
     const silent = createTcpServer(() => undefined).listen(0, "127.0.0.1");
     onTestFinished(() => void silent.close());

@@ -37,7 +37,7 @@ afterEach(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-/** Starts a process that only spawns a keeper, as `up` does. */
+/** Starts a process that only spawns a Redis supervisor, as `up` does. */
 async function startParent(): Promise<{ parent: ChildProcess; keeperPid: number }> {
   const args = JSON.stringify([keeper, server, folder, String(port)]);
   const script = `
@@ -62,7 +62,7 @@ function redisPid(): number {
   return (JSON.parse(text) as { pid: number }).pid;
 }
 
-describe("the keeper", () => {
+describe("the Redis supervisor", () => {
   test("stops Redis when its parent gets SIGKILL", async () => {
     const { parent } = await startParent();
     const pid = redisPid();
@@ -88,7 +88,7 @@ describe("the keeper", () => {
     second.disconnect();
   });
 
-  test("replaces a Redis orphaned by a killed keeper and keeps its data", async () => {
+  test("replaces a Redis orphaned by a killed supervisor and keeps its data", async () => {
     const { parent, keeperPid } = await startParent();
     const client = new Redis(url);
     client.on("error", () => undefined);

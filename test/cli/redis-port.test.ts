@@ -25,7 +25,7 @@ async function occupied(): Promise<{ port: number; free: () => void }> {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const address = server.address();
-  if (address === null || typeof address === "string") throw new Error("no port");
+  if (address === null || typeof address === "string") throw new Error("the server has no port");
   return { port: address.port, free: () => void server.close() };
 }
 

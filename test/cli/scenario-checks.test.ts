@@ -37,7 +37,7 @@ describe("completed exactly once", () => {
 describe("priorities", () => {
   const normal = new Set(["n"]);
 
-  test("overtaking is violated by a normal task that starts between high-priority tasks or long after they arrive", () => {
+  test("the overtaking check fails if a normal task starts between high-priority tasks or long after they arrive", () => {
     const late = task("n", 1, 5_000);
 
     expect(overtakingCheck([task("n", 1, 900)], normal, 1, 1_000).held).toBe(true);

@@ -96,7 +96,7 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
       task: { type: "process", queue: "stopped", uniqueKey: "u" },
     });
     await waitFor(
-      "a skip",
+      "the schedule has skipped a run",
       async () =>
         (await mesh.http.expectOk<ScheduleJson>("GET", "/schedules/skipping")).skipped > 0,
       60_000,

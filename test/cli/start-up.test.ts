@@ -1,4 +1,4 @@
-// Every command pays for what the built entry point imports statically.
+// Every command loads all that the built entry point imports statically, which adds to its startup time.
 import { readFileSync } from "node:fs";
 import { isBuiltin } from "node:module";
 import path from "node:path";

@@ -13,7 +13,7 @@ beforeEach(async () => {
 });
 afterEach(() => gateway.close());
 
-const followed = () => waitFor("it is followed", () => gateway.followers > 0);
+const followed = () => waitFor("the CLI has opened the event stream", () => gateway.followers > 0);
 
 describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", () => {
   let terminal: PseudoTerminal;
@@ -99,7 +99,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     await followed();
 
     terminal.type("\u001a");
-    await waitFor("the terminal is given back", () => terminal.bytes.includes("\u001b[?1049l"));
+    await waitFor("the terminal is restored", () => terminal.bytes.includes("\u001b[?1049l"));
     gateway.tellFrame({ term: 4, leaderId: "n2" });
 
     await terminal.shows("term 4, n2 leads");
@@ -137,7 +137,7 @@ describe("status --watch in a pipe", () => {
     let text = "";
     child.stdout?.on("data", (chunk: Buffer) => (text += chunk.toString()));
     const end = ended(child);
-    await waitFor("the mesh is shown", () => text.includes("Redis"));
+    await waitFor("the mesh is printed", () => text.includes("Redis"));
     await followed();
 
     gateway.tellFrame({
@@ -151,7 +151,7 @@ describe("status --watch in a pipe", () => {
     gateway.emitEvent("n2 won term 4 with 2 of 3 votes and leads");
     gateway.tellFrame({ term: 4, leaderId: "n2" });
 
-    await waitFor("the change is shown", () => text.includes("term 4, n2 leads"));
+    await waitFor("the change is printed", () => text.includes("term 4, n2 leads"));
     child.kill("SIGTERM");
     await end;
     expect(text.match(/^taskmesh {2}healthy/gm)).toHaveLength(2);

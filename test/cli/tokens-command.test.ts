@@ -19,7 +19,7 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
 const tokens = (...args: readonly string[]) => cli(["tokens", ...args, "--file", file]);
 
-test("prints a new token once, lists token holders and removes a token", async () => {
+test("prints a new token once, lists token owners and removes a token", async () => {
   const made = await tokens("add", "shop", "--role", "submit:mail,reports", "--role", "read");
   const listed = await tokens("list");
   const removed = await tokens("remove", "shop");

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { workerTable } from "../../src/cli/commands/cluster/status.js";
 import { WORKER, type WorkerJson } from "../../src/contract/resources/cluster.js";
 
-test("shows no slots or pid for a node that the leader has never heard from", () => {
+test("shows no slots or pid for a node that has never contacted the leader", () => {
   const silent = {
     id: "n1",
     address: "127.0.0.1:1",

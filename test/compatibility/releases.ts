@@ -24,7 +24,7 @@ export const hasHistory = RELEASES.every(
 
 export const BUILD_MS = 600_000;
 
-// Outside the checkout, so that a release cannot resolve today's node_modules.
+// Outside the checkout, so that a release cannot resolve the checkout's node_modules.
 const CACHE = path.join(homedir(), ".cache/taskmesh-test-releases");
 
 const run = (cwd: string, program: string, ...args: string[]) =>

@@ -36,7 +36,8 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
       mesh.start("python", python, ["application.py"], env),
     ];
     if (hasFormat3) {
-      // It must use unary calls until every node has streams. Only its own worker runs its type.
+      // The current SDK must use unary calls until every node supports streams. Only its own worker runs its
+      // type.
       producers.push(
         mesh.startProgram("current", packageRoot, "application.mjs", ["current", mode]),
       );

@@ -81,11 +81,11 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       keyedId = (await http.submit(keyed)).id;
       const inSnapshot = [...(await writeTasks()), ...(await writeWorkflows(old, "snapshot"))];
       onlyInRedis.add(inSnapshot[0] ?? "");
-      // Several segments, so that the beginning of the log is deleted.
+      // Fill several segments, so that the beginning of the log is deleted.
       for (let count = 0; count < 100 || !NODE_IDS.every(hasSnapshot); count++) {
         await http.submit({ type: "process", data: SECRET });
       }
-      await waitFor("only paused and ordered tasks wait", async () => {
+      await waitFor("only paused and ordered tasks are pending", async () => {
         const { pending, running } = await http.counts();
         return pending === 1 + (isFormat3 ? StoredWorkflows.PENDING_TASKS : 0) && running === 0;
       });

@@ -68,7 +68,7 @@ export class StoredWorkflows {
 export async function startWorker(mesh: MixedMesh, build: string, name: string): Promise<void> {
   const worker = mesh.startProgram("worker", build, "workflows.mjs", [name]);
   await Promise.race([
-    waitFor("the worker starts", () => worker.stdout.includes("started"), WAIT_MS),
+    waitFor("the worker has started", () => worker.stdout.includes("started"), WAIT_MS),
     worker.end.then(({ stderr }) => expect.fail(stderr)),
   ]);
 }

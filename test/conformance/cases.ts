@@ -172,7 +172,7 @@ export const CASES: Cases = {
   async "a fallback handler takes unknown types in its queue"(sdk, http) {
     const task = { type: "https://example.com/inbox", queue: `any-${sdk.type}`, data: { n: 1 } };
     await sdk.call("startFallback", task.queue);
-    const { id } = await waitFor("the fallback is declared", () => http.submit(task));
+    const { id } = await waitFor("the fallback handler is registered", () => http.submit(task));
     expect((await http.ended(id)).result).toEqual([task.type, task.data]);
   },
 
@@ -415,7 +415,7 @@ export const CASES: Cases = {
     });
     await sdk.call("putSchedule", name, "* * * * * *", [["value", 1]]);
     const get = () => sdk.call<{ lastTaskId: string | null }>("schedule", "get", name);
-    const id = await waitFor("the schedule fires", async () => (await get()).lastTaskId ?? false);
+    const id = await waitFor("the schedule has fired", async () => (await get()).lastTaskId ?? false);
     await sdk.call("schedule", "delete", name);
     expect(await sdk.result(id)).toEqual([1]);
     await expect(get()).rejects.toMatchObject({ code: "not_found" });
@@ -428,7 +428,7 @@ export const CASES: Cases = {
     const sync = (names: string[]) => sdk.call("syncSchedules", owner, names, [["value", 1]]);
     expect(await sync([name])).toEqual({ created: [name], updated: [], deleted: [] });
     const get = () => sdk.call<{ finished: boolean }>("schedule", "get", name);
-    await waitFor("the schedule finishes", async () => (await get()).finished);
+    await waitFor("the schedule has finished", async () => (await get()).finished);
     expect(await sdk.result(await sdk.call<string>("runSchedule", name))).toEqual([1]);
     expect(await get()).toMatchObject({ owner, fired: 1, limit: 1, remaining: 0 });
     expect(await sync([])).toEqual({ created: [], updated: [], deleted: [name] });
