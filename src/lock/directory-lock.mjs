@@ -255,7 +255,7 @@ export class DirectoryLock {
    * @throws `lostError`
    */
   check() {
-    // This takes a few microseconds, but may be answered from this machine's cache.
+    // This takes a few microseconds, but the result may come from this machine's cache.
     if (!existsSync(this.file)) throw this.#lose();
     return this.checkTime();
   }

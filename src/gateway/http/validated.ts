@@ -127,11 +127,14 @@ function isObjectSchema(schema: unknown): schema is { readonly shape: object } {
   return typeof schema === "object" && schema !== null && "shape" in schema;
 }
 
-// Calls without parameters reject any that are given by name, like a mistyped field, instead of ignoring them.
+// Calls without parameters reject any that are sent, and name them in the error, instead of ignoring them.
 
 const nothing = z.strictObject({});
 
-/** For calls without a query string. @throws HttpProblem 422 */
+/**
+ * A hook for calls without a query string.
+ * @throws HttpProblem 422
+ */
 export function takesNoQuery(request: FastifyRequest, _reply: unknown, done: () => void): void {
   // Fast path: the query is almost always empty.
   const isEmpty = Object.keys(request.query ?? {}).length === 0;
@@ -139,7 +142,10 @@ export function takesNoQuery(request: FastifyRequest, _reply: unknown, done: () 
   done();
 }
 
-/** `takesNoQuery` for submissions, on which callers often try `wait`. @throws HttpProblem 422 */
+/**
+ * Like `takesNoQuery`, for submissions, on which callers often try `wait`.
+ * @throws HttpProblem 422
+ */
 export function rejectSubmissionQuery(
   request: FastifyRequest,
   reply: unknown,
@@ -153,13 +159,19 @@ export function rejectSubmissionQuery(
   takesNoQuery(request, reply, done);
 }
 
-/** For calls with neither a query string nor a body. @throws HttpProblem 422 */
+/**
+ * A hook for calls with neither a query string nor a body.
+ * @throws HttpProblem 422
+ */
 export function takesNothing(request: FastifyRequest, reply: unknown, done: () => void): void {
   validated(nothing, request.body ?? {});
   takesNoQuery(request, reply, done);
 }
 
-/** For endpoints that take a query and no body. @throws HttpProblem 422 */
+/**
+ * A hook for calls that take a query and no body.
+ * @throws HttpProblem 422
+ */
 export function takesNoBody(request: FastifyRequest, _reply: unknown, done: () => void): void {
   validated(nothing, request.body ?? {});
   done();
@@ -168,7 +180,10 @@ export function takesNoBody(request: FastifyRequest, _reply: unknown, done: () =
 // Rejects a query that is not percent-encoded UTF-8. The parser would read `%ff` as three literal characters,
 // which is not the text that was sent.
 
-/** Runs on every request. @throws HttpProblem 422 naming the field */
+/**
+ * Runs on every request.
+ * @throws HttpProblem 422 naming the field
+ */
 export function requireQueryText(request: FastifyRequest, _reply: unknown, done: () => void): void {
   const { url = "" } = request.raw;
   const start = url.indexOf("?");

@@ -14,8 +14,8 @@ export interface Replication {
 }
 
 /**
- * Holds newer samples back to what the older ones support. A node that reports to this gateway is never
- * shown ahead of its own sample, so real lag stays visible.
+ * Caps the log positions of newer samples at what the older ones allow. A node that reports to this gateway is
+ * never shown ahead of its own sample, so real lag stays visible.
  */
 export function alignLogs<Node extends LogSample>(
   samples: readonly Node[],
@@ -42,7 +42,10 @@ export function alignLogs<Node extends LogSample>(
   };
 }
 
-/** A node that only this gateway cannot reach still replicates. Its stale sample must not freeze the others. */
+/**
+ * Estimates the log of a silent node from the other samples. A node that only this gateway cannot reach still
+ * replicates, so its stale sample must not hold back the others.
+ */
 function knownLog(
   { id, log, silentForMs }: LogSample,
   samples: readonly LogSample[],

@@ -162,7 +162,7 @@ function eventText(kind: "frame" | "happening", content: Frame | Happening): str
 
 // Buffers events from several nodes until they can be ordered, because each node reports with a delay.
 
-/** By then, every connected node has reported its earlier events. */
+/** How long events are buffered. By then, every connected node has reported its earlier events. */
 const SETTLE_MS = 600;
 
 interface Waiting {

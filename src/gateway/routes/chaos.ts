@@ -211,7 +211,7 @@ export const chaosSection = {
   },
 } satisfies Section;
 
-/** Adds `controlNode`, which remembers its responses by idempotency key. */
+/** Adds `controlNode`, which caches its responses by idempotency key. */
 export function controlNodeRoute(app: FastifyInstance, context: RouteContext): void {
   const { processes } = context;
   const calls = new AnsweredCalls();

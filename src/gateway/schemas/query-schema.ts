@@ -138,7 +138,10 @@ export function eventsRequestFrom(query: unknown): EventsRequest {
   };
 }
 
-/** Parses the pagination of a listing by name. @throws HttpProblem 422 */
+/**
+ * Parses the pagination of a listing by name.
+ * @throws HttpProblem 422
+ */
 export function namedPageFrom(query: unknown): { readonly limit: number; readonly after: string } {
   const { limit = 0, cursor = "" } = validated(namedPageQuery, query);
   return { limit, after: cursor };

@@ -94,7 +94,10 @@ export function deadLettersRequestFrom(query: unknown): ListTasksRequest {
   return listRequestOf({ ...validated(deadLettersQuery, query), status: ["dead"] });
 }
 
-/** Parses the query for grouping dead tasks by type and error. @throws HttpProblem 422 */
+/**
+ * Parses the query for grouping dead tasks by type and error.
+ * @throws HttpProblem 422
+ */
 export function groupsRequestFrom(query: unknown) {
   const { cursor = "", ...asked } = validated(groupsQuery, query);
   return { filter: filterOf(asked), cursor };

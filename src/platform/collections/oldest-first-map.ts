@@ -33,7 +33,7 @@ export class OldestFirstMap<Key, Value> {
   takeOldest(): Value | undefined {
     if (this.#entries.size === 0) return undefined;
     const next = this.#oldest.next();
-    if (next.done === true) throw new Error("the iterator of a map passed what is in it");
+    if (next.done === true) throw new Error("the iterator of a non-empty map is exhausted");
     const [key, value] = next.value;
     this.#entries.delete(key);
     return value;

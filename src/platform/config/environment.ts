@@ -61,7 +61,7 @@ export function variables(): ReadonlyMap<string, ConfigLeaf> {
   const result = new Map(configLeaves.map((leaf) => [variableOf(leaf.path), leaf]));
   for (const [variable, path] of SHORT_NAMES) {
     const leaf = byPath.get(path);
-    if (leaf === undefined) throw new Error(`${variable} names no leaf of the configuration`);
+    if (leaf === undefined) throw new Error(`${variable} does not name a setting`);
     result.set(variable, leaf);
   }
   return result;

@@ -106,7 +106,9 @@ export function longLeaseMs({ leaseMs = 30_000 }: LeaseSetting): number {
   return leaseMs;
 }
 
-/** The lease of workers that do not ask for a long one. It also paces probes and stall reports. */
+/**
+ * The lease of workers that do not request a long one. It also sets the interval of probes and stall reports.
+ */
 export function shortLeaseMs({ leaseMs = 600 }: LeaseSetting): number {
   return leaseMs;
 }

@@ -65,5 +65,5 @@ export class ActiveWorkers {
   }
 }
 
-/** The Redis user may be limited to the mesh's keys. Then there is no such set. */
+/** The Redis user may be limited to the mesh's keys, in which case the set is not written. */
 function ignoreFailure(): void {}

@@ -20,7 +20,7 @@ export type FormationOutcome =
       /** Number of members that are voters. */
       readonly voters: number;
     }
-  /** The node is not an initial member and asks a member for admission. */
+  /** The node is not an initial member, and requests admission from a member. */
   | {
       readonly kind: "joiner";
       readonly meshId: string;

@@ -94,8 +94,8 @@ export interface Formation {
   /** The initial membership. In a rewritten record, the members to ask for admission. */
   readonly members: readonly FormationMember[];
   /**
-   * Number of initial voters, taken from the bootstrapping node's configuration so that all founders derive the
-   * same membership. Undefined in a rewritten record.
+   * Number of initial voters, taken from the bootstrapping node's configuration so that all initial members
+   * derive the same membership. Undefined in a rewritten record.
    */
   readonly voters?: number | undefined;
   /**
