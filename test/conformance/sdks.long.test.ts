@@ -39,7 +39,7 @@ describe.for([
     if (command[0] === python.interpreter) python.skipIfMissing(context);
     if (driver === undefined) {
       driver = new Driver(command, address, name);
-      await waitFor("the type is declared", () => driver?.submit([]));
+      await waitFor("the task type is registered", () => driver?.submit([]));
     }
     await run(driver, mesh.http);
   });
@@ -67,7 +67,7 @@ test.for([
       });
       onTestFinished(() => void worker.kill("SIGKILL"));
       const started = once(worker.stdout, "data");
-      id ||= (await waitFor("the type is declared", () => http.submit({ type: `long-${name}` })))
+      id ||= (await waitFor("the task type is registered", () => http.submit({ type: `long-${name}` })))
         .id;
       await started;
       return worker;
@@ -77,10 +77,10 @@ test.for([
       const worker = await startWorker();
       const leader = await three.leader();
       worker.kill("SIGTERM");
-      await waitFor("the shutdown is announced", async () =>
+      await waitFor("the worker is draining", async () =>
         (await http.workers()).some(({ pid, state }) => pid === worker.pid && state === "draining"),
       );
-      // A later entry commits after the record of the shutdown.
+      // This later entry commits only after the entry that records the shutdown.
       await http.submit({ type: "process", data: "" });
       worker.kill("SIGKILL");
       if (killsLeader) three.kill(leader);
@@ -116,7 +116,7 @@ test.for([
   };
   const order = async (item: string): Promise<string> => {
     const submit = () => mesh.http.submit({ type: "order", data: { item } });
-    const { id } = await waitFor("the type is declared", submit);
+    const { id } = await waitFor("the task type is registered", submit);
     await expect
       .poll(() => mesh.http.expectOk("GET", `/tasks/${id}/why`))
       .toMatchObject({ reasons: [{ code: "waiting_for_event" }] });

@@ -13,7 +13,7 @@ test.each([
   expect(messages.reduceRight(commonMessage)).toMatch(label.replace("…", ""));
 });
 
-test("a label keeps only the causes that all members have", () => {
+test("a label keeps only the causes that all errors of the group share", () => {
   const cause = { relation: "cause", depth: 1, name: "Error", message: "port 1", code: "EPIPE" };
   const other = [
     { ...cause, message: "port 2" },

@@ -95,7 +95,7 @@ it("delivers every handler field to an external worker", () => {
   expect(TaskToRun.decode(TaskToRun.encode(sent).finish())).toMatchObject(fields);
 });
 
-it("never takes an option from another task in a brief response", () => {
+it("a brief response never copies an option from another task", () => {
   const restored: string[] = [];
   for (const [name, value] of Object.entries(ALL_OPTIONS)) {
     const shared = name === "onDependencyFailure" ? { after: ALL_OPTIONS.after } : {};
@@ -124,7 +124,7 @@ it("formats times as Date does", () => {
   );
 });
 
-it("compiles only a table that fits its message", () => {
+it("a field table compiles only if it matches its message type", () => {
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-tables-"));
   const file = path.join(folder, "tables.mts");
   const lines = [

@@ -54,7 +54,7 @@ const rows = () => search.state.value.rows;
 const ids = () => rows().map(({ id }) => Number(id));
 
 async function idle(): Promise<void> {
-  await waitFor("it has found what it looked for", () => !search.state.value.isSearching);
+  await waitFor("the search is idle", () => !search.state.value.isSearching);
 }
 
 describe("the list of tasks", () => {
@@ -69,7 +69,7 @@ describe("the list of tasks", () => {
     for (let first = 0; !search.state.value.isWhole; first += 100) {
       tasks.submit(10);
       search.seen(first, first + 30);
-      await waitFor("the rows are there", () => rows().length >= Math.min(3_000, first + 30));
+      await waitFor("the visible rows are loaded", () => rows().length >= Math.min(3_000, first + 30));
     }
 
     expect(ids()).toEqual(Array.from({ length: 3_000 }, (_, at) => 2_999 - at));
@@ -85,7 +85,7 @@ describe("the list of tasks", () => {
     tasks.submit(5);
     search.again();
 
-    await waitFor("the newest is the first", () => ids()[0] === 1_004);
+    await waitFor("the newest task is in the first row", () => ids()[0] === 1_004);
   });
 
   test("keeps visible rows in place and updates their status", async () => {
@@ -95,7 +95,7 @@ describe("the list of tasks", () => {
     search.changed();
     await idle();
     search.seen(250, 280);
-    await waitFor("what follows is there", () => rows().length >= 400);
+    await waitFor("the following rows are loaded", () => rows().length >= 400);
     const before = ids();
     const seen = rows()[260]?.id ?? "";
 
@@ -103,7 +103,7 @@ describe("the list of tasks", () => {
     tasks.become(seen, "completed");
     search.again();
 
-    await waitFor("its state is shown", () => rows()[260]?.status === "completed");
+    await waitFor("the row shows the new status", () => rows()[260]?.status === "completed");
     expect(ids()).toEqual(before);
   });
 
@@ -114,13 +114,13 @@ describe("the list of tasks", () => {
     search = tasks.search("dead");
 
     search.changed();
-    await waitFor("all are looked through", () => search.state.value.isWhole);
+    await waitFor("all tasks have been searched", () => search.state.value.isWhole);
     expect(ids()).toEqual([4_999, 2_500, 17]);
     expect(search.state.value.searched).toBe(5_000);
     tasks.become("2500", "pending");
     search.again();
 
-    await waitFor("one is gone", () => rows().length === 2);
+    await waitFor("the row that no longer matches is removed", () => rows().length === 2);
   });
 
   test("reports an error, and recovers once the mesh responds", async () => {
@@ -134,12 +134,12 @@ describe("the list of tasks", () => {
       "newest",
     );
     search.changed();
-    await waitFor("it says why", () => search.state.value.problem === "no node answers");
+    await waitFor("the error is reported", () => search.state.value.problem === "no node answers");
 
     isDown = false;
     search.again();
 
-    await waitFor("the task is there", () => rows().length === 1);
+    await waitFor("the task is listed", () => rows().length === 1);
     expect(search.state.value.problem).toBeNull();
   });
 });

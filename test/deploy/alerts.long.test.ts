@@ -98,7 +98,7 @@ describe.skipIf(spawnSync("prometheus", ["--version"]).status !== 0)(
       await expect.poll(() => labelValues(critical, "alertname"), POLL).toEqual([]);
     });
 
-    test("the first dead letter of a type", async () => {
+    test("an alert fires on the first dead letter of a type", async () => {
       await mesh.http.submit({
         type: "hold",
         data: { ms: 0, failures: 1 },
@@ -112,7 +112,7 @@ describe.skipIf(spawnSync("prometheus", ["--version"]).status !== 0)(
     test.for([
       ["is full", "maxmemory"],
       ["has too few replicas", "min-replicas-to-write"],
-    ] as const)("Redis %s while the mesh is idle", async ([, setting]) => {
+    ] as const)("an alert fires if Redis %s while the mesh is idle", async ([, setting]) => {
       await mesh.redis.set(setting, 1);
 
       await expect.poll(firing("TaskmeshRedisRejectsWrites"), POLL).toEqual(["taskmesh"]);
@@ -122,14 +122,14 @@ describe.skipIf(spawnSync("prometheus", ["--version"]).status !== 0)(
       await expect.poll(firing("TaskmeshRedisRejectsWrites"), POLL).toEqual([]);
     });
 
-    test("one node is down", async () => {
+    test("an alert fires if one node is down", async () => {
       await mesh.stopNode("n3");
 
       await expect.poll(firing("TaskmeshTargetDown", "instance"), POLL).toEqual(["n3"]);
       expect(await targets()).toEqual(NODES);
     });
 
-    test("every node is down", async () => {
+    test("an alert fires if every node is down", async () => {
       await Promise.all(NODES.map((id) => mesh.stopNode(id)));
 
       await expect.poll(firing("TaskmeshDown"), POLL).toEqual(["taskmesh"]);

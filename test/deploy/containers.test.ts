@@ -27,7 +27,7 @@ describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
   const start = (name: string): void => startService(network, name, services.get(name));
   const allTakeWork = () =>
     waitFor(
-      "all nodes take work",
+      "all nodes are active",
       async () => {
         const { workers } = await network.cli<{ workers: WorkerView[] }>("workers");
         const active = workers.filter(({ state }) => state === "active");

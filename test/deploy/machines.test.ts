@@ -64,7 +64,7 @@ describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs L
       `https://127.0.0.2:${gatewayPort}`,
       gatewayFetch(() => client, "taskmesh"),
     );
-    const workers = await waitFor("all take work", async () => {
+    const workers = await waitFor("all three nodes are listed as workers", async () => {
       const found = await http.workers();
       return found.length === 3 && found;
     });
@@ -73,7 +73,7 @@ describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs L
     );
 
     machines[0]?.child.kill("SIGKILL");
-    const { id } = await waitFor("it is accepted", () => http.submit({ type: "process", data: 1 }));
+    const { id } = await waitFor("the task is accepted", () => http.submit({ type: "process", data: 1 }));
     expect((await http.ended(id)).status).toBe("completed");
   });
 });

@@ -44,7 +44,7 @@ describe("compose.yaml", () => {
   });
 });
 
-describe("parsed by their own tools", () => {
+describe("the manifests, parsed by their own tools", () => {
   const program = path.join(folder, "manifests");
   let missing = "";
   // Do not download missing modules. Run `go mod download` in test/deploy/manifests for that.

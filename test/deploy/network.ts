@@ -9,7 +9,7 @@ import { cliEntry, plainEnvironment } from "../cli/built-cli.js";
 import { type ProgramResult, runProgram } from "../support/run-program.js";
 
 const HELD = "held";
-/** Longer than any test. An orphaned holder exits after this time. */
+/** Longer than any test. If the process that holds the namespaces is orphaned, it exits after this time. */
 const HOLD_S = 600;
 
 export type Settings = Readonly<Record<string, string>>;
@@ -149,6 +149,6 @@ function firstWords(child: ChildProcess): Promise<string> {
     child.stdout?.once("data", hear);
     child.stderr?.once("data", hear);
     child.once("error", (error) => resolve(error.message));
-    child.once("exit", () => resolve("unshare has ended"));
+    child.once("exit", () => resolve("unshare has exited"));
   });
 }

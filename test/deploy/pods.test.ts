@@ -45,8 +45,8 @@ describe("the pods of the manifests", () => {
 
   test("pass their probes and run a task", { timeout: START_MS }, async () => {
     for (const pod of [...nodes.values(), gateway]) {
-      await waitFor("it has started", () => pod.passes("startupProbe"));
-      await waitFor("it is ready", () => pod.passes("readinessProbe"));
+      await waitFor("the startup probe passes", () => pod.passes("startupProbe"));
+      await waitFor("the readiness probe passes", () => pod.passes("readinessProbe"));
       expect(await pod.passes("livenessProbe")).toBe(true);
     }
 
@@ -57,11 +57,11 @@ describe("the pods of the manifests", () => {
   });
 
   test("a stopping node finishes its task, and the mesh continues", async () => {
-    // Until then leases are too short for a busy machine.
-    await waitFor("the mesh has its newest version", () => http.speaks(SPOKEN_VERSION));
+    // Before the mesh version is current, leases are too short for a busy machine.
+    await waitFor("the mesh version is current", () => http.speaks(SPOKEN_VERSION));
     const { id } = await http.submit({ type: "cpu", data: { ms: 2_500 } });
     // A task is `running` from its assignment, and a node that stops returns those it has not started.
-    const { workerId } = await waitFor("its handler has started", async () => {
+    const { workerId } = await waitFor("the task's handler has started", async () => {
       const task = await http.task(id);
       return (task.progress ?? 0) > 0 && task;
     });

@@ -81,7 +81,7 @@ describe("the production Redis", { timeout: 3 * WAIT_LIMIT_MS }, () => {
 
   /** Shortens the sentinel's polling and gossip intervals, which default to seconds. */
   const hurry = (pod: string) =>
-    waitFor("its sentinel answers", async () => {
+    waitFor("the pod's sentinel accepts the settings", async () => {
       const periods = ["info-period", "200", "ping-period", "200", "publish-period", "200"];
       const patience = ["taskmesh", "down-after-milliseconds", "1000"];
       const answers = [
@@ -91,7 +91,10 @@ describe("the production Redis", { timeout: 3 * WAIT_LIMIT_MS }, () => {
       return answers.every((answer) => answer === "OK\n");
     });
 
-  /** Until then, a sentinel finds no replica to promote and waits before it retries. */
+  /**
+   * Waits until every sentinel knows all servers. Before that, a sentinel finds no replica to promote and waits
+   * before it retries.
+   */
   const whole = () =>
     waitFor(
       "every sentinel knows all servers",
@@ -107,7 +110,7 @@ describe("the production Redis", { timeout: 3 * WAIT_LIMIT_MS }, () => {
   /** Task lists are read only from Redis. */
   const listed = (id: string) =>
     waitFor(
-      "it is listed",
+      "the task is listed as completed",
       async () => {
         const { tasks } = await network.cli<{ tasks: TaskView[] }>("tasks");
         return tasks.some((task) => task.id === id && task.status === "completed");
@@ -129,7 +132,7 @@ describe("the production Redis", { timeout: 3 * WAIT_LIMIT_MS }, () => {
     await listed(id);
 
     startPod("redis-0");
-    await waitFor("it is back as a replica", async () =>
+    await waitFor("redis-0 has rejoined as a replica", async () =>
       /^slave\nredis-[12]\.redis\n/.test(await ask("redis-0", "server", "role")),
     );
     expect(await network.stop("node-0")).toBe(0);

@@ -124,7 +124,7 @@ describe.skipIf(missingTools.length > 0)(
       expect(await Promise.all(["node-0", "node-1"].map(uidOf))).toEqual(healthy);
     });
 
-    test("guard lets people scale down and delete pods while one is not ready", async () => {
+    test("guard lets operators scale down and delete pods while one is not ready", async () => {
       await cluster.kubectl("scale", "statefulset/node", "--replicas=4");
       await setReady("node-3", true);
       const replicas = async (): Promise<number> => (await get(`${SETS}/node`)).status.replicas;

@@ -77,8 +77,8 @@ describe("the production pods", () => {
     "pass their probes and run tasks only for callers with a token",
     async () => {
       for (const pod of pods) {
-        await waitFor("it has started", () => pod.passes("startupProbe"), START_MS);
-        await waitFor("it is ready", () => pod.passes("readinessProbe"), START_MS);
+        await waitFor("the startup probe passes", () => pod.passes("startupProbe"), START_MS);
+        await waitFor("the readiness probe passes", () => pod.passes("readinessProbe"), START_MS);
         expect(await pod.passes("livenessProbe")).toBe(true);
       }
 
@@ -103,7 +103,7 @@ describe("the production pods", () => {
       });
       try {
         const data = JSON.stringify({ text: "to be or not to be" });
-        const task = await waitFor("somebody handles it", () =>
+        const task = await waitFor("the application's worker has run the task", () =>
           submit("count-words", data, "--queue", "words"),
         );
         expect(task.result).toEqual({ words: 6, different: 4 });

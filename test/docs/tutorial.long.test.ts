@@ -90,12 +90,12 @@ test("the tutorial works as printed", { timeout: 600_000 }, async () => {
   const load = run("load.mjs");
   await load.prints("20 submitted");
   const leader = await waitFor(
-    "a leader",
+    "the mesh has a leader",
     async () => ((await get("/cluster")) as Cluster).leader?.id,
   );
   placeholders.set("LEADER", leader);
   await run("chaos kill").exits();
-  await waitFor("another leader", async () => {
+  await waitFor("another node is the leader", async () => {
     const cluster = (await get("/cluster")) as Cluster;
     return cluster.leader !== null && cluster.leader.id !== leader;
   });

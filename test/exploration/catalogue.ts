@@ -22,7 +22,7 @@ export class Catalogue<Item> {
   /** Returns the item's number. Equal items share a number. */
   numberOf(item: Item): number {
     const [same, ...renamed] = this.renamings;
-    if (same === undefined) throw new Error("a catalogue needs the renaming that renames nobody");
+    if (same === undefined) throw new Error("a catalogue needs the identity renaming");
     const digest = this.#digest(item, same);
     const key = digest.toString("latin1");
     const known = this.#numbers.get(key);
@@ -42,7 +42,7 @@ export class Catalogue<Item> {
 
   at(number: number): Item {
     const item = this.items[number];
-    if (item === undefined) throw new Error(`nothing has the number ${number}`);
+    if (item === undefined) throw new Error(`no item has the number ${number}`);
     return item;
   }
 

@@ -51,6 +51,6 @@ export function check(
 }
 
 const contentOf = ({ disk }: Observed): StoredLog["content"] => {
-  if (!(disk instanceof StoredLog)) throw new Error("not a disk of the explorer");
+  if (!(disk instanceof StoredLog)) throw new Error("expected the explorer's StoredLog");
   return disk.content;
 };

@@ -26,7 +26,7 @@ const boundsOf = ({ voters, strangers = 0, allowed, slowDisks }: Scope): string 
 
 const report = (result: Exploration, tookMs: number): void => {
   const { states, clusters, steps, depth, isWhole, finding } = result;
-  const counted = `${states} states of ${clusters} clusters, ${steps} steps, the furthest ${depth} away`;
+  const counted = `${states} states of ${clusters} clusters, ${steps} steps, maximum depth ${depth}`;
   const seconds = (tookMs / 1_000).toFixed(1);
   if (finding !== undefined) {
     print(`  breaks ${finding.violation.message}`);

@@ -43,14 +43,14 @@ const OPTIONS: readonly ScopeOptions[] = [
   },
   {
     name: "entries",
-    about: "two terms and three entries: each leader's first one, and a command",
+    about: "two terms and three entries: each leader's first entry, and a command",
     voters: 3,
     core: PLAIN,
     allowed: { campaigns: 2, commands: 1 },
   },
   {
     name: "crash",
-    about: "two terms, and a server that comes back with what is on its disk",
+    about: "two terms, and a server that restarts from its disk",
     voters: 3,
     core: PLAIN,
     allowed: { campaigns: 2, crashes: 1 },
@@ -96,7 +96,7 @@ const OPTIONS: readonly ScopeOptions[] = [
   },
   {
     name: "catch-up",
-    about: "logs differ, and whoever campaigns with too little gets it from those who refuse it",
+    about: "logs diverge, and a candidate with a stale log catches up from the voters that reject it",
     voters: 3,
     core: PLAIN,
     opening: DIVERGED,
@@ -104,13 +104,13 @@ const OPTIONS: readonly ScopeOptions[] = [
   },
   {
     name: "trials",
-    about: "pre-vote, check-quorum and standing by a leader, as in production",
+    about: "pre-vote, check-quorum and leader stickiness, as in production",
     voters: 3,
     allowed: { campaigns: 2, silences: 1 },
   },
   {
     name: "snapshot",
-    about: "a leader has let its log go before all have it",
+    about: "a leader compacts its log before every server has it",
     voters: 3,
     core: PLAIN,
     opening: ["n1 campaigns", "n2 hears n1", "n1 hears n2", "n2 hears n1", "n1 hears n2"],

@@ -138,7 +138,7 @@ export class Server {
       use(this.core as RaftCore);
       for (let batches = 0; this.core?.hasReady() === true; batches += 1) {
         if (batches > MAX_BATCHES) {
-          throw new Violation("driver contract", `${this.id} never comes to rest`);
+          throw new Violation("driver contract", `${this.id} never quiesces`);
         }
         this.#take(this.core, this.core.ready(), outcome);
       }

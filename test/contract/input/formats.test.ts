@@ -1,4 +1,4 @@
-// The spellings in docs/reference/formats.md.
+// Tests the formats listed in docs/reference/formats.md.
 import { describe, expect, test } from "vitest";
 import { submissionOf } from "../../../src/dashboard/views/tasks/submission.js";
 import { scheduleWarnings } from "../../../src/contract/input/cron-dialects.js";
@@ -48,7 +48,7 @@ describe("dates", () => {
     },
   );
 
-  test("a written date in early 1970 stays in the past", () => {
+  test("an ISO date in early 1970 stays in the past", () => {
     const parsed = parseInstant("1970-01-23T00:00Z");
 
     expect(parsed.kind === "time" && timestampMs(parsed.atMs)).toBeLessThan(Date.UTC(1971, 0));

@@ -14,7 +14,7 @@ function faultOf(text: string): string | undefined {
   return fault && `${fault.path.join(".")} ${fault.problem}`.trim();
 }
 
-describe("is rejected with the error's path", () => {
+describe("invalid JSON is rejected with the error's path", () => {
   it.each(
     (
       [
@@ -44,7 +44,7 @@ describe("is rejected with the error's path", () => {
   });
 });
 
-describe("is accepted unchanged", () => {
+describe("valid JSON is accepted unchanged", () => {
   it.each(
     [
       nested(MAX_JSON_DEPTH),

@@ -30,14 +30,14 @@ function flood(number: number, text = ""): Buffer {
 }
 
 test.each([
-  ["messages of Raft", ExchangeRequest, () => flood(2)],
-  ["entries of an append", ExchangeRequest, () => field(2, field(6, flood(3)))],
+  ["Raft messages", ExchangeRequest, () => flood(2)],
+  ["append entries", ExchangeRequest, () => field(2, field(6, flood(3)))],
   ["members", ExchangeRequest, () => field(2, field(10, field(1, field(3, flood(1)))))],
   ["submissions", SubmitTasksRequest, () => flood(1)],
-  ["tasks that one waits for", SubmitTasksRequest, () => field(1, flood(32, "ab"))],
-  ["records of a snapshot's table", SnapshotFrame, () => field(2, flood(2))],
-  ["tasks of a snapshot", SnapshotFrame, () => field(3, flood(1))],
-])("a message full of tiny %s is rejected with the limit", (_what, type, bytes) => {
+  ["task dependencies", SubmitTasksRequest, () => field(1, flood(32, "ab"))],
+  ["snapshot table records", SnapshotFrame, () => field(2, flood(2))],
+  ["snapshot tasks", SnapshotFrame, () => field(3, flood(1))],
+])("a message full of tiny %s is rejected with an error that states the limit", (_what, type, bytes) => {
   const read = () => type.decode(new MeteredReader(bytes()));
 
   expect(read).toThrow(new TooManyRecords(MESSAGE));
