@@ -7,7 +7,7 @@ const EACH_MS = 1_000;
 /**
  * Prints a line on standard error.
  * @param {string} line
- * @returns {() => void} to be called when it is done
+ * @returns {() => void} to be called when the work is done
  */
 export function countedLine(line) {
   const { stderr } = process;

@@ -52,7 +52,7 @@ export async function waitForLock(folder, name, onWait) {
 }
 
 /**
- * Describes a holder for messages.
+ * Describes the process that holds a lock, for messages.
  * @param {Conflict} conflict
  * @returns {string}
  */

@@ -15,7 +15,7 @@ const VITEST = "node_modules/vitest/vitest.mjs";
 const BUF = "node_modules/@bufbuild/buf/bin/buf";
 
 /**
- * The longest first, so that none is left to run alone.
+ * Ordered from slowest to fastest, so that a slow check does not run alone at the end.
  * @type {readonly Check[]}
  */
 const CHECKS = [

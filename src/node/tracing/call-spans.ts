@@ -25,7 +25,7 @@ export class CallSpans implements TracedSubmissions {
     this.#tracing = tracing;
   }
 
-  /** Wraps the method with spans for direct client calls. */
+  /** Wraps the single-task submit method with spans for direct client calls. */
   one(
     submit: UnaryMethod<SubmitTaskRequest, SubmitTaskResponse>,
   ): UnaryMethod<SubmitTaskRequest, SubmitTaskResponse> {
@@ -44,7 +44,7 @@ export class CallSpans implements TracedSubmissions {
       }) ?? submit(request, context);
   }
 
-  /** Wraps the method with spans for direct client calls. */
+  /** Wraps the batch submit method with spans for direct client calls. */
   many(
     submit: UnaryMethod<SubmitTasksRequest, SubmitTasksResponse>,
   ): UnaryMethod<SubmitTasksRequest, SubmitTasksResponse> {

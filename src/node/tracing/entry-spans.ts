@@ -19,7 +19,7 @@ export interface ProposedEntry {
   readonly batch: CommandBatch;
 }
 
-/** One trace that an entry is part of. */
+/** The spans of an entry in one trace. */
 interface Part {
   readonly parent: Context;
   readonly attributes: Attributes;

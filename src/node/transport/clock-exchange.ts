@@ -4,7 +4,7 @@ import type { ClockReading } from "../../gen/raft/v1/raft.js";
 import type { Clocks } from "../../queue/log-time/clocks.js";
 import type { ClockSample } from "../../queue/log-time/real-time.js";
 
-/** How often a peer is asked for its clock. */
+/** How often a peer's clock is sampled. */
 const ASK_EVERY_MS = 1_000;
 /** An older round-trip measurement is stale. */
 const ROUND_TRIP_FRESH_MS = 3 * ASK_EVERY_MS;

@@ -20,7 +20,7 @@ export class CommitNotices implements RaftTransport {
     this.#links = links;
   }
 
-  /** The commit of this entry matters immediately only to `assignees`. */
+  /** Marks an entry whose commit only `assignees` need to learn of immediately. */
   mayDefer(index: number, assignees: readonly string[]): void {
     this.#deferrable.set(index, assignees);
     for (const oldest of this.#deferrable.keys()) {

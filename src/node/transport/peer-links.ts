@@ -75,7 +75,7 @@ export class PeerLinks {
     for (const [peer, batch] of byPeer) this.#link(peer).send(batch);
   }
 
-  /** Announces this node's address to peers that it sends nothing else. */
+  /** Announces this node's address to peers, even if it has no messages for them. */
   introduce(peers: Iterable<string>): void {
     for (const peer of peers) if (peer !== this.#options.self.nodeId) this.#link(peer).introduce();
   }

@@ -218,7 +218,7 @@ export function decodeMessage(message: RaftMessage): Message {
   }
 }
 
-// Snapshots and configurations on the wire and in the core.
+// Converts snapshots and configurations between their wire and core forms.
 
 type SnapshotResult = Extract<Message, { kind: "snapshot-response" }>["result"];
 

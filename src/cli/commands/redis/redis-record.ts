@@ -101,7 +101,7 @@ async function recordOf(redis: Redis, keys: RedisKeys, id: string, stored: Buffe
   };
 }
 
-/** Stored in the record itself. */
+/** A part that is stored in the record itself. */
 function inline(text: string): StoredPart | undefined {
   return text === "" ? undefined : { key: "", bytes: Buffer.byteLength(text), text };
 }

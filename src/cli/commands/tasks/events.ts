@@ -72,7 +72,7 @@ function show(event: string, data: object, isJson: boolean): void {
   }
 }
 
-// 12:00:00.004  01JD…  process  running  n2  attempt 1
+// Formats a task event, such as "12:00:00.004 01JD… process running n2 attempt 1".
 function taskLine(task: TaskEventJson): string {
   const time = textOf(task.at).slice(11, 23);
   const worker = textOf(task.workerId);
@@ -89,14 +89,14 @@ function taskLine(task: TaskEventJson): string {
   return parts.filter((part) => part !== "").join("  ");
 }
 
-// attempt 1 lost: its node was started again
+// Formats how an attempt ended, such as "attempt 1 lost: its node was started again".
 function endText(ended: TaskEventJson["ended"]): string {
   if (!ended) return "";
   const [attempt, outcome, error] = [ended.attempt, ended.outcome, ended.error].map(textOf);
   return paint("yellow", `attempt ${attempt} ${outcome}${error === "" ? "" : `: ${error}`}`);
 }
 
-// 12:00:00.004  term 7  leader n1  n1 active  n2 lost  redis down
+// Formats a cluster event, such as "12:00:00.004 term 7 leader n1 n1 active n2 lost redis down".
 function clusterLine(cluster: JsonOf<typeof CLUSTER_EVENT>): string {
   const leader = textOf(cluster.leader?.id);
   const trouble = cluster.redis.connected ? textOf(cluster.redis.error) : "down";

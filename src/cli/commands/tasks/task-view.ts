@@ -9,7 +9,7 @@ import { type Column, table, relativeTime, timeOfDay } from "../../terminal/tabl
 
 const CELL_LENGTH = 40;
 
-/** The history gets a table, and warnings go to standard error. */
+/** Fields that are not listed with the others. The history gets a table, and warnings go to standard error. */
 const NOT_LISTED = ["history", "warnings"];
 
 const TASK_COLUMNS: readonly (string | Column)[] = [
