@@ -104,7 +104,7 @@ export function openedSchedule(state: ScheduleState, seals: Seals): ScheduleStat
   return { ...state, schedule: { ...schedule, task: { ...task, ...opened, payloadHidden } } };
 }
 
-/** The messages of CannotOpen, as `Look` wraps them. */
+/** Matches the messages of `CannotOpen`, as `Look` wraps them. */
 const PLACEHOLDER =
   /^"?\((encrypted with the key \w+, which this node does not have: |\S+ of schedule \S+ was modified after it was encrypted )/;
 

@@ -4,8 +4,9 @@
 // The ciphertext is a sequence of pieces that decrypt independently, so a truncated value decrypts up to the
 // cut.
 //
-// Encryption is deterministic for a given text and place. Equal stacks are therefore stored once, and a
-// schedule that is put again is unchanged. It reveals only whether two texts in the same place are equal.
+// Encryption is deterministic for a given text and encryption context. Equal stacks are therefore stored once,
+// and a schedule that is put again is unchanged. It reveals only whether two texts with the same context are
+// equal.
 import { createCipheriv, createDecipheriv, createHmac } from "node:crypto";
 import { StringDecoder } from "node:string_decoder";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -28,7 +29,7 @@ export interface SealingKey {
   readonly secret: Buffer;
 }
 
-/** The owner and field that a ciphertext is bound to. It cannot be decrypted anywhere else. */
+/** The owner and field that a ciphertext is bound to. It cannot be decrypted with any other context. */
 export interface Place {
   /** Such as "task 01J…". */
   readonly owner: string;
@@ -121,7 +122,7 @@ function sealPiece(text: Buffer, keys: PlaceKeys, label: Buffer): string {
   return Buffer.concat(sealed).toString("base64url");
 }
 
-/** Undefined unless the piece was encrypted with these keys and this label. */
+/** Undefined unless the piece was encrypted with these keys and this associated data. */
 function openPiece(sealed: Buffer, keys: PlaceKeys, label: Buffer): Buffer | undefined {
   if (sealed.length < NONCE_BYTES + TAG_BYTES) return undefined;
   const tagAt = sealed.length - TAG_BYTES;
@@ -137,14 +138,14 @@ function openPiece(sealed: Buffer, keys: PlaceKeys, label: Buffer): Buffer | und
   }
 }
 
-// The places of a task's fields. Binding each ciphertext to its place prevents copying one task's input or
-// output into another.
+// The encryption contexts of a task's fields. Binding each ciphertext to its context prevents copying one
+// task's input or output into another.
 
 export type DataOwner = Pick<TaskDefinition, "id" | "schedule" | "queue" | "type" | "debounce">;
 
 /**
- * The place of a task's input. Tasks from a schedule share the schedule's input, and a debounced task can have
- * the data of any submission with its key.
+ * The context of a task's input. Tasks from a schedule share the schedule's input, and a debounced task can
+ * have the data of any submission with its key.
  */
 export function givenPlace(
   { id, schedule, queue, type, debounce }: DataOwner,
@@ -155,7 +156,7 @@ export function givenPlace(
   return schedule === "" ? taskPlace(id, field) : { owner: `schedule ${schedule}`, field };
 }
 
-/** The place of a task's output. */
+/** The context of a task's output. */
 export function taskPlace(id: string, field: string): Place {
   return { owner: `task ${id}`, field };
 }

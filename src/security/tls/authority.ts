@@ -68,7 +68,7 @@ export async function createAuthority(mesh: string, span: Span): Promise<IssuedC
 
 /**
  * Issues a certificate.
- * @param hosts the holder's host names and IP addresses
+ * @param hosts the host names and IP addresses that it is valid for
  */
 export async function issueCertificate(
   authority: IssuedCertificate,
@@ -79,7 +79,7 @@ export async function issueCertificate(
   const keys = await newKeys();
   const issuer = new X509Certificate(authority.certificate);
   const isServer = identity.role !== "client";
-  // Clients that can only verify a host name, such as Python and Prometheus, rely on this one.
+  // Clients that can only verify a host name, such as Python and Prometheus, rely on the name `<role>.<mesh>`.
   const allHosts = new Set(isServer ? [...hosts, `${identity.role}.${identity.mesh}`] : hosts);
   const names: JsonGeneralName[] = [
     { type: "url", value: identityUri(identity) },

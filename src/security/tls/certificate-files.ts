@@ -52,7 +52,7 @@ export function fileNameOf(holder: Holder): string {
   return holder.role === "node" ? `node-${holder.id}` : holder.role;
 }
 
-/** A holder's files. Undefined if TLS is not configured. */
+/** The certificate files of a node, gateway or client. Undefined if TLS is not configured. */
 export function certificateFiles(
   { tls }: Pick<Config, "tls">,
   holder: Holder,

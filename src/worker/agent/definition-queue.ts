@@ -29,7 +29,7 @@ export interface DefinitionSources {
 export interface DefinitionQueueOptions extends DefinitionSources {
   /** Signals that `drain` may make progress. */
   readonly onReady: () => void;
-  /** A prefetched task has waited too long, and was removed. */
+  /** Called with a prefetched task that has waited too long and was removed. */
   readonly giveBack: (running: RunningTask) => void;
 }
 
@@ -66,7 +66,7 @@ export class DefinitionQueue {
     this.#limit.watch(queued);
   }
 
-  /** False if the attempt is not here. */
+  /** Removes an attempt. Returns false if it is not queued. */
   drop({ assignment: { taskId }, fence }: RunningTask): boolean {
     return this.#tasks.get(taskId)?.running.fence === fence && this.#tasks.delete(taskId);
   }
@@ -88,7 +88,10 @@ export class DefinitionQueue {
     clearTimeout(this.#retry);
   }
 
-  /** Hands over the tasks whose definitions are known, until `take` declines one. Then fetches the others. */
+  /**
+   * Passes the tasks whose definitions are known to `take`, until it returns false. Then fetches the other
+   * definitions.
+   */
   drain(take: (running: RunningTask, definition: TaskDefinition) => boolean): void {
     const missing: string[] = [];
     let minIndex = 0;

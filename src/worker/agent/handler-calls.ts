@@ -47,7 +47,10 @@ const MAX_RESULTS_BYTES = 4 * 1_048_576;
 const RETRY_MS = 200;
 /** Older nodes cannot list results, and allow this many dependencies. */
 const MAX_SINGLE_READS = 100;
-/** Limits the children whose data a replay compares with a new one, and the reads in flight. */
+/**
+ * The maximum number of children whose data a replay compares with that of a new child, and how many are read
+ * concurrently.
+ */
 const MAX_SIBLINGS = 10_000;
 const SIBLINGS_PER_PAGE = 100;
 const RELATIONS = {
@@ -106,7 +109,7 @@ export class HandlerCalls {
    * @param signal aborted when the response is no longer needed
    */
   async answer(task: AskingTask, asked: MeshRequest, signal: AbortSignal): Promise<MeshAnswer> {
-    // Each request in flight may listen, and `MeshRequests` limits their number.
+    // Each request in flight may add a listener to the signal. `MeshRequests` limits their number.
     setMaxListeners(0, signal);
     try {
       return await this.#dispatch(task, asked, signal);
@@ -121,7 +124,7 @@ export class HandlerCalls {
   /** Resumes a suspended run's task. Never rejects, and retries until `signal` is aborted. */
   async wake(taskId: string, fence: number, signal: AbortSignal): Promise<void> {
     const event = { id: taskId, name: wakeEventOf(fence), value: "" };
-    // A permanent rejection means that the task has finished or is gone.
+    // A permanent rejection means that the task has finished or has been removed.
     await retrying(signal, Infinity, () => this.#mesh.sendEvent(event)).catch(() => undefined);
   }
 
@@ -149,7 +152,7 @@ export class HandlerCalls {
         return this.#storedSteps(task, signal);
       case "record": {
         const step = { ...asked.step, taskId: task.taskId, fence: task.fence };
-        // Giving up would repeat the step's work, so this lasts as long as the attempt.
+        // Failing would repeat the step's work, so retry for as long as the attempt lasts.
         await retrying(signal, Infinity, async () => {
           const [failure] = await this.#steps.add([step]);
           if (failure !== undefined) throw failure.error;
@@ -166,7 +169,7 @@ export class HandlerCalls {
     const request = childOf(parent, asked);
     const submitted = await unlessGone(signal, () => this.#mesh.submit(request, signal));
     this.#childIndexes.set(parent, Math.max(this.#minIndex(parent), submitted?.index ?? 0));
-    // If the task is gone, an earlier attempt submitted it and it finished long ago.
+    // If the task has been removed, an earlier attempt submitted it and it finished long ago.
     return { kind: "submitted", id: submitted?.task?.id ?? request.id };
   }
 

@@ -4,7 +4,7 @@
 /** Maximum keepalives awaiting a response. Above it, the oldest is dropped and its late response ignored. */
 export const MAX_OUTSTANDING_KEEPALIVES = 64;
 
-/** Some may be late or lost. */
+/** Several keepalives are sent per lease, because some may be late or lost. */
 const KEEPALIVES_PER_LEASE = 4;
 /** However long the lease is, a worker that is silent for a second gets no new tasks. */
 const MAX_KEEPALIVE_INTERVAL_MS = 250;
@@ -60,7 +60,7 @@ export class WorkerLease {
     this.#expiresAtMs = Number.NEGATIVE_INFINITY;
   }
 
-  /** The first moment at which the lease is not held; -Infinity before a grant or after `revoke()`. */
+  /** The time at which the lease expires; -Infinity before a grant or after `revoke()`. */
   expiresAtMs(): number {
     return this.#expiresAtMs;
   }

@@ -32,7 +32,7 @@ export class ReportOutbox {
   #awaitingAbort: TaskReport[] = [];
   /** Unsent reports from this event loop iteration. A log replay ends many of them before they are sent. */
   #fresh: TaskReport[] = [];
-  /** Reports that wait for room in the window, oldest first. */
+  /** Reports that wait for capacity in the send window, oldest first. */
   readonly #held = new Set<TaskReport>();
   /** Reports that were sent within the window. */
   readonly #inFlight = new Set<TaskReport>();
@@ -146,8 +146,8 @@ export class ReportOutbox {
   }
 
   /**
-   * The stream was reset, perhaps by a proxy that limits its size. The next one starts with one
-   * report at a time. A report that can never pass is replaced by a failure.
+   * Handles a stream reset, perhaps by a proxy that limits the stream's size. The next stream starts with one
+   * report at a time. A report that can never get through is replaced by a failure.
    */
   streamReset(address: string): void {
     this.#windowLength = 0;
@@ -262,7 +262,7 @@ export function handBackReport(
 }
 
 // The report for an attempt whose input this node cannot decrypt. It is an ordinary retryable failure, because
-// another node may have the key. A task that dies of it can be retried.
+// another node may have the key. A task that becomes dead this way can be retried.
 
 export function unopenedReport(
   { assignment: { taskId }, fence, assignedAtMs }: RunningTask,

@@ -2,8 +2,8 @@
 // or SIGSTOP. A lease or leadership may have expired during a stall.
 
 /**
- * Checks per shortest watched stall, which sets the measurement precision. With default timings the interval
- * equals a Raft tick, so one wakeup serves both.
+ * The number of checks within the shortest stall threshold, which sets the measurement precision. With default
+ * timings the interval equals a Raft tick, so one wakeup serves both.
  */
 const BEATS_PER_STALL = 6;
 
@@ -27,7 +27,7 @@ interface Listener {
 }
 
 /**
- * Measures the gaps between timer callbacks. Call `look()` before acting on state that a stall may have
+ * Measures the gaps between timer callbacks. Call `look` before acting on state that a stall may have
  * invalidated, because other callbacks can run before the timer.
  */
 export class StallWatch {
@@ -44,7 +44,7 @@ export class StallWatch {
     this.#shortestMs = options.countedMs;
   }
 
-  /** Adds a listener. Call it before `start()`. Listeners run in order, before `look()` returns. */
+  /** Adds a listener. Call it before `start`. Listeners run in order, before `look` returns. */
   onStall(longerThanMs: number, tell: (stallMs: number) => void): void {
     this.#listeners.push({ longerThanMs, tell });
     this.#shortestMs = Math.min(this.#shortestMs, longerThanMs);

@@ -6,7 +6,10 @@ import type { LeaseGrant } from "../../gen/mesh/v1/worker_service.js";
 
 /** A permit must outlast its own round trip and the wait for the next one. */
 const PERMIT_SLACK_MS = 500;
-/** Payload length accepted per PREFETCH_WAIT_MS. No task waits longer, so at most twice as much is waiting. */
+/**
+ * Maximum payload length that is accepted per `PREFETCH_WAIT_MS`. No task waits longer than that, so at most
+ * twice this length is waiting.
+ */
 export const MAX_PREFETCH_LENGTH = 8 * 1024 * 1024;
 
 type PermitTerms = Pick<LeaseGrant, "recallIndex" | "permit">;
@@ -17,12 +20,12 @@ export class StartPermit {
   /** False under an older leader, whose permits cover only prefetched tasks. */
   #coversAllTasks = false;
   #recallIndex = 0;
-  /** The tasks up to the recall index that may still start; undefined: all that were not prefetched. */
+  /** The tasks up to the recall index that may still start. Undefined means all that were not prefetched. */
   #kept: ReadonlySet<string> | undefined;
   #lastRoundTripMs = 0;
   #neededMs = PERMIT_MS;
   #lastStartByMs = Number.NEGATIVE_INFINITY;
-  /** The latest return that the log does not show yet. */
+  /** The latest returned attempt whose release is not in the log yet. */
   #returning: HeldAttempt | undefined;
   /** Tasks assigned before this entry would overtake returned ones. */
   #returnedAtIndex = 0;
@@ -48,7 +51,8 @@ export class StartPermit {
   granted({ recallIndex, permit }: PermitTerms, sentAtMs: number, nowMs: number): void {
     this.#coversAllTasks = permit !== undefined;
     if (recallIndex !== undefined) this.#untilMs = sentAtMs + (permit?.permitMs ?? PERMIT_MS);
-    // One slow round trip is a stall. It must not lengthen the wait of a later pause or cancel.
+    // Use the shorter of the last two round trips. A single slow one is a stall, and must not lengthen the wait
+    // of a later pause or cancellation.
     const roundTripMs = Math.min(nowMs - sentAtMs, this.#lastRoundTripMs);
     this.#lastRoundTripMs = nowMs - sentAtMs;
     const neededMs = Math.ceil(2 * roundTripMs) + PERMIT_SLACK_MS;

@@ -28,7 +28,7 @@ export class WakeSender implements WakeListener {
     for (let lane = 0; lane < MAX_PARALLEL_REPLAYS; lane += 1) void this.#replay(remaining);
   }
 
-  /** The worker has started to stop. The leader replays the runs that it loses from now on. */
+  /** Called when the worker starts to stop. From then on, the leader replays the runs that the worker loses. */
   leave(): void {
     this.#isLeaving = true;
   }

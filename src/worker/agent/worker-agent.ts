@@ -60,7 +60,7 @@ export class WorkerAgent {
   readonly #wakes: WakeSender;
   #channel: LeaderChannel | undefined;
   #permit = new StartPermit();
-  /** No task that this index recalls can start any more. */
+  /** The highest recall index for which no recalled task can start any more. */
   #recalledIndex = 0;
 
   constructor(options: WorkerAgentOptions) {
@@ -152,7 +152,7 @@ export class WorkerAgent {
     this.#keepalive();
   }
 
-  /** The worker has joined a mesh with a different log, so the indexes that it remembers are void. */
+  /** The worker has joined a mesh with a different log, so the indexes that it remembers are invalid. */
   meshChanged(): void {
     this.#permit = new StartPermit();
     this.#recalledIndex = 0;
@@ -176,7 +176,7 @@ export class WorkerAgent {
     const { sequence, leaseMs, index, recallIndex = 0 } = grant;
     this.#options.lookForStall?.();
     const wasHeld = this.#lease.check();
-    // Before the permit is renewed, and even if the grant is a repeat.
+    // Apply the recall before the permit is renewed, even if the grant is a duplicate.
     if (this.#permit.recall(grant)) void this.#recall(recallIndex);
     if (!this.#lease.granted(sequence, leaseMs)) return;
     const nowMs = machineMs();
@@ -187,13 +187,16 @@ export class WorkerAgent {
     this.#awaiting.startAll();
   }
 
-  /** The event loop stalled for longer than the lease, so earlier grants are void. */
+  /** The event loop stalled for longer than the lease, so earlier grants are invalid. */
   stalled(): void {
     this.#lease.revoke();
     this.#giveUp(STALLED);
   }
 
-  /** The leader may conclude that this process has crashed, whatever is left of the lease. */
+  /**
+   * Gives up the lease regardless of its remaining time, because the leader may conclude that this process has
+   * crashed.
+   */
   disconnected(): void {
     this.#lease.revoke();
     this.#giveUp(DISCONNECTED);
@@ -363,7 +366,7 @@ export class WorkerAgent {
     }
   }
 
-  /** Needs no lease: the leader accepts a report exactly if the log has not ended its attempt. */
+  /** Needs no lease, because the leader accepts a report if and only if the log has not ended its attempt. */
   #send(reports: readonly TaskReport[]): void {
     // Send progress and logs first. The leader ignores them once the attempt has ended.
     this.#progress.flush();
@@ -403,7 +406,7 @@ export interface WorkerAgentOptions {
     ofNode(nodeId: string): Iterable<RunningTask>;
   };
   readonly definitions: { get(taskId: string): TaskDefinition | undefined };
-  /** Default: no task has one. */
+  /** Whether a task has an ordered concurrency key. Default: no task has one. */
   readonly hasOrderedKey?: (running: RunningTask, definition: TaskDefinition) => boolean;
   /** The last log index on disk when this process started. Assignments up to it ran in an earlier process. */
   readonly bornAtIndex: number;

@@ -1,8 +1,11 @@
-// Tracks aborts that were sent to another thread or process and have not reached their handlers. Until one has,
-// the worker must not tell the leader that the attempt is over, or the task could have two owners.
+// Tracks aborts that were sent to another thread or process and have not reached their handlers. Until an abort
+// arrives, the worker must not report the attempt as finished, or the task could have two owners.
 import { startTimeout } from "./long-timeout.js";
 
-/** A handler that blocks its event loop reads no abort. Its task is released after this long regardless. */
+/**
+ * A handler that blocks its event loop never receives the abort. Its task is released after this long
+ * regardless.
+ */
 export const ABORT_DELIVERY_MS = 1_000;
 
 interface AttemptId {

@@ -26,7 +26,7 @@ export interface AttemptContextOptions extends RunAttempt {
   readonly wake?: ((taskId: string, fence: number) => void) | undefined;
 }
 
-/** Lines that a suspended run keeps for the attempt that continues it. */
+/** Maximum number of lines that a suspended run buffers for the attempt that continues it. */
 const MAX_KEPT_LINES = 100;
 
 /** Key of a context's signal getter. It is hidden, but reachable through proxies and prototypes. */
@@ -69,7 +69,7 @@ export class AttemptContext {
   #hasWarnedOfProgress = false;
   #timer: NodeJS.Timeout | undefined;
 
-  /** @param onLife called when the suspended run needs its task back */
+  /** @param onLife called when the suspended run shows activity and its task must be woken */
   constructor(
     options: AttemptContextOptions,
     plan?: ReplayPlan,
@@ -121,7 +121,7 @@ export class AttemptContext {
     });
   }
 
-  /** The options of its current attempt. */
+  /** The options of the run's current attempt. */
   get options(): AttemptContextOptions {
     return this.#options;
   }

@@ -42,9 +42,9 @@ export type AttemptTimes = Pick<TaskReport, "startedAtMs" | "finishedAtMs">;
 
 /** Another thread or process, in which an attempt may have to wait before it starts. */
 export interface AttemptHost {
-  /** No attempt may start there from this time on, by the machine's monotonic clock. */
+  /** No attempt may start in the host from this time on, by the machine's monotonic clock. */
   permit(untilMs: number): void;
-  /** Returns the attempt unless it has started. Resolves once it can no longer start. */
+  /** Hands the attempt back unless it has started. Resolves once it can no longer start. */
   recall(number: number): Promise<void>;
 }
 
@@ -94,7 +94,7 @@ export class Attempt implements AttemptListener {
   readonly assignment: TaskAssignment;
   readonly taskType: RegisteredType;
   #startedAtMs: number;
-  /** Monotonic. */
+  /** The start time on the monotonic clock. */
   #beganMs = own.elapsedMs();
   #measured: AttemptTimes | undefined;
   readonly #owner: AttemptOwner;
@@ -233,7 +233,7 @@ export class Attempt implements AttemptListener {
     if (this.#end()) this.#owner.onSettled(this, result);
   }
 
-  /** True for the first caller only. */
+  /** Marks the attempt as done. Returns true for the first caller only. */
   #end(): boolean {
     if (this.#over) return false;
     this.#over = true;

@@ -13,7 +13,7 @@ type Callback = (value: unknown) => unknown;
 
 interface PendingCall {
   subscribers: number;
-  /** It is a member of a combinator, whose other members may be I/O. */
+  /** The call is a member of a combinator, whose other members may be I/O. */
   isCombined: boolean;
 }
 
@@ -44,7 +44,10 @@ export class AwaitedCalls {
     return this.#observe(settled, call, false);
   }
 
-  /** @param isCounted its next subscriber is already counted, as the `then` call that created it */
+  /**
+   * @param isCounted whether the promise's next subscriber is already counted, through the `then` call that
+   *   created the promise
+   */
   #observe<Value>(promise: Promise<Value>, call: PendingCall, isCounted: boolean): Promise<Value> {
     const nativeThen = promise.then.bind(promise);
     let wasRead = false;

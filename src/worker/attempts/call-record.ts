@@ -1,4 +1,4 @@
-// Records the calls that a handler made independently of any outcome.
+// Records the calls of a handler that were not triggered by the outcome of an earlier call.
 //
 // Most calls are prompted by an outcome, so a replay that repeats the outcomes repeats the calls. An
 // *unprompted* call follows a native timer or I/O, and may be the result of a race against a step. It is stored
@@ -10,16 +10,16 @@ import type { StepLog, StoredStep } from "./step-log.js";
 export interface Call {
   /** Such as `step "charge"`. */
   readonly label: string;
-  /** The same in every run. */
+  /** Identifies the call. It is the same in every run. */
   readonly key: string;
   readonly isUnprompted: boolean;
   /** The number of outcomes that the handler had received when it made the call. */
   readonly after: number;
-  /** No earlier run stored its outcome. */
+  /** No earlier run stored the call's outcome. */
   isLive: boolean;
-  /** Its outcome has a position, but has not reached the handler. */
+  /** The call's outcome has a position in the step log, but has not reached the handler. */
   isSettling: boolean;
-  /** A marker lists it as open. */
+  /** A marker lists the call as open. */
   isListed: boolean;
 }
 
@@ -36,8 +36,8 @@ export interface CallMarker {
    */
   readonly arrivals: readonly (readonly [key: string, afterMs: number])[];
   /**
-   * Present if other calls were open. It omits those that an earlier marker has named, unless their
-   * outcome precedes this marker.
+   * The other calls that were open, if there were any. Calls that an earlier marker has listed are omitted,
+   * unless their outcome precedes this marker.
    */
   readonly open?: readonly string[] | undefined;
 }
@@ -162,7 +162,7 @@ export class CallRecord {
     this.#lastNumber += 1;
     this.#arrivals = [];
     this.#written = this.#write(call, `call:${this.#lastNumber}`, marker);
-    // A wait does not await its marker.
+    // A sleep or wait does not await its marker, so prevent an unhandled rejection.
     this.#written.catch(() => undefined);
   }
 

@@ -1,4 +1,5 @@
-// Decides whether a child's position has shifted, using the record and repeated runs of the handler.
+// Decides whether a child's position has shifted between runs, using the task's recorded steps and repeated
+// runs of the handler.
 import { StepKind } from "../../gen/mesh/v1/steps.js";
 import type { Evidence, Submission } from "./child-matching.js";
 import { type RecordedCall, recordedCalls } from "./departures.js";
@@ -6,12 +7,18 @@ import type { ExistingChild } from "./mesh-requests.js";
 import { ReplayDivergedError } from "./replay.js";
 import type { RunState } from "./run-state.js";
 
-/** Random data can look like a shift, but rarely like the same one this often in a row. */
+/**
+ * How many consecutive runs must show the same shift. Random data can look like a shift, but rarely like the
+ * same one this often.
+ */
 const CONFIRMATIONS = 3;
-/** A submission has failed, so a later run may add its child. */
+/** The marker of a failed submission, whose child a later run may add. */
 export const REJECTED_CHILD = "rejected-child";
 
-/** The contradictions so far, by the signal of their attempt, which outlives a restart, and by their subject. */
+/**
+ * The fingerprints of the contradictions so far. They are keyed by the attempt's signal, which outlives a
+ * restart, and then by child type and step.
+ */
 const seen = new WeakMap<AbortSignal, Map<string, string[]>>();
 
 export class ChildEvidence implements Evidence<Submission> {
@@ -21,7 +28,10 @@ export class ChildEvidence implements Evidence<Submission> {
   #recorded: readonly RecordedCall[] | undefined;
   readonly #isBinding = new Map<RecordedCall, boolean>();
 
-  /** @param step the step that submits the children, if any. The record does not show what happens inside. */
+  /**
+   * @param step the step that submits the children, if any. The record does not show what happens inside a
+   *   step.
+   */
   constructor(run: RunState, type: string, step: string | undefined) {
     this.#run = run;
     this.#type = type;

@@ -1,9 +1,9 @@
-// Matches the children that a replay submits without a key to those that exist.
+// Matches the children that a replay submits without a key to the existing children.
 //
 // A child's ID derives from its position, which a deploy or a parallel branch can shift. A replay therefore
 // reads the existing children first. A call gets the child that has the same data. If there is none, its data
-// may differ in every run, so it *assumes* the child at its own position. Other calls, or the record, can
-// contradict that assumption. See docs/internals/decisions/0015-deterministic-child-ids.md.
+// may differ in every run, so it *assumes* the child at its own position. Other calls, or the task's recorded
+// steps, can contradict that assumption. See docs/internals/decisions/0015-deterministic-child-ids.md.
 import { warnOfChangedChild } from "../../contract/task-types/warnings.js";
 import { type ExistingChild, shortDigest } from "./mesh-requests.js";
 
@@ -14,10 +14,10 @@ const MIN_WINDOW = 4;
 const MAX_WINDOW = 64;
 
 export interface Submission {
-  /** Among the calls for its type, from 1. */
+  /** The call's position among the submissions of its type, starting at 1. */
   readonly position: number;
   readonly dataJson: string;
-  /** Its `uniqueKey` may have named another task, which leaves no child at its position. */
+  /** The call's `uniqueKey` may have matched another task, which leaves no child at its position. */
   readonly mayBeShared: boolean;
   /** The number of outcomes that the handler had received when it made the call. */
   readonly after: number;
@@ -30,14 +30,14 @@ export interface Placement<Call> {
   readonly displaced?: { readonly call: Call; readonly position: number } | undefined;
 }
 
-/** What the record says about the run that created a child. */
+/** What the task's recorded steps show about the run that created a child. */
 export interface Evidence<Call> {
   /** Whether the call follows something that happened after the child was created. */
   isLater(call: Call, child: ExistingChild): boolean;
   /** Whether the earlier run continued after the child without another submission. */
   wasLast(child: ExistingChild): boolean;
   /**
-   * Called when an assumption is contradicted. Returns true to continue regardless, or ends the run.
+   * Called when an assumption is contradicted. Returns true to continue regardless. Otherwise it stops the run.
    * @param fingerprint the same in each replay, unless randomness caused the contradiction
    */
   tolerates(fingerprint: string): boolean;
@@ -60,11 +60,11 @@ export class ChildMatching<Call extends Submission> {
   readonly #existing = new Map<number, ExistingChild>();
   /** The positions of the existing children that no call has matched, by the digest of their data. */
   readonly #unmatched = new Map<string, Set<number>>();
-  /** The positions of those that no call has matched or assumed. */
+  /** The positions of the existing children that no call has matched or assumed. */
   readonly #unclaimed = new Set<number>();
   readonly #assumed = new Map<number, Call>();
   readonly #taken = new Set<number>();
-  /** The matches of a call to a child at another position. */
+  /** Each match of a call to a child at another position. */
   readonly #moves: string[] = [];
   readonly #pending: Pending<Call>[] = [];
   /** The positions of calls that failed before they were placed. No other call may assume their children. */
@@ -82,7 +82,7 @@ export class ChildMatching<Call extends Submission> {
     this.#read = read;
   }
 
-  /** Returns undefined if the run has been ended. Calls in the same microtask are placed together. */
+  /** Returns undefined if the run has been stopped. Calls in the same microtask are placed together. */
   async place(call: Call): Promise<Placement<Call> | undefined> {
     const pending: Pending<Call> = { call, digest: shortDigest(call.dataJson) };
     this.#pending.push(pending);
@@ -133,7 +133,7 @@ export class ChildMatching<Call extends Submission> {
   #inPlace({ call: { position }, digest }: Pending<Call>): Placement<Call> | undefined {
     if (!this.#isComplete) return { position, exists: this.#existing.has(position) };
     if (this.#taken.has(position)) return undefined;
-    // A gap: the child was rejected, lost in a crash or removed, or its `uniqueKey` named another task.
+    // A gap: the child was rejected, lost in a crash or removed, or its `uniqueKey` matched another task.
     if (position < this.#last && !this.#existing.has(position)) return this.#take(position);
     return this.#unmatched.get(digest)?.delete(position) === true
       ? this.#take(position)

@@ -59,11 +59,11 @@ interface ChildCall extends Submission {
 const REMOVED_CHILD = "removed-child";
 /** The markers of unfinished waits must leave room for the rest of the record. */
 const MAX_MARKED_WAITS = 100;
-/** More would not fit into a checkpoint. */
+/** Maximum number of key digests in a checkpoint. More would not fit. */
 const MAX_CHECKPOINT_KEYS = 50_000;
 /**
- * Limits the data digests in a task's record. Further children before a passed wait are matched by position
- * alone.
+ * Limits the data digests in a task's record. Beyond it, the children before a finished wait are matched by
+ * position alone.
  */
 const MAX_DIGESTS = 10_000;
 const DIGEST_LENGTH = 4;
@@ -102,7 +102,7 @@ export class Children {
     this.#renamed = new RenamedChildren(mesh, run);
   }
 
-  /** Gives the child its identity, and returns the function that submits it. See `HandlerContext.submit`. */
+  /** Assigns the child's identity, and returns the function that submits it. See `HandlerContext.submit`. */
   prepare(type: string, data: unknown, options: ChildOptions = {}): () => Promise<ChildTask> {
     const { scope } = this.#run.functions;
     // Null means omitted. It is dropped here because JSON also turns NaN and invalid dates into null.
@@ -220,7 +220,7 @@ export class Children {
     return descendants ? { ...counts, tree: { index, children: children.counts.total } } : counts;
   }
 
-  /** The outcome of a wait that an earlier run passed. Failed tasks may have been retried since. */
+  /** The outcome of a wait that finished in an earlier run. Failed tasks may have been retried since. */
   async #replay({ value: stored, position }: Positioned<Checkpoint>): Promise<Outcome> {
     if (stored.completed === stored.total) return stored;
     if (stored.tree === undefined) return this.#recountChildren(stored);
@@ -258,9 +258,9 @@ export class Children {
   }
 
   /**
-   * An earlier run may have reached and passed the next wait without the step that is submitting. If the
-   * step belongs to a parallel branch, this run reaches the wait without it too. Otherwise a deploy has
-   * added it, and the wait would not cover its child.
+   * Delays a step's submission until this run reaches the next wait, if an earlier run finished that wait
+   * without the step. If the step belongs to a parallel branch, this run also reaches the wait without it.
+   * Otherwise a deploy has added the step, and the wait would not cover its child.
    */
   #holdForWait(request: ChildRequest): Promise<void> | undefined {
     const run = this.#run;
@@ -292,7 +292,7 @@ export class Children {
     const { request, position } = call;
     const { log, replay, isProbe } = this.#run;
     const isCovered = covers(this.#checkpoint(wait)?.value, call);
-    // Once children are being matched, every call must account for its own.
+    // Once children of this type are being matched, every call must be matched to its child.
     const isMatched =
       this.#matchings.get(undefined)?.has(request.type) === true ||
       log.findMarker(REMOVED_CHILD) !== undefined;
@@ -329,7 +329,7 @@ export class Children {
     return abandoned(call);
   }
 
-  /** A child with a unique key may be another task, which no lookup by identity finds. */
+  /** A submission with a unique key may have resolved to another task, which no lookup by identity finds. */
   #mayBeRenamed(call: ChildCall): boolean {
     return !call.mayBeShared && this.#renamed.isBehindRecord;
   }
@@ -412,7 +412,10 @@ export class Children {
   }
 }
 
-/** A run that has ended waits for the functions of its steps, so a call inside one must settle. */
+/**
+ * The result of a submission in an abandoned run. Such a run waits for the functions of its steps, so a call
+ * inside a step must settle.
+ */
 function abandoned({ scope }: ChildCall): Promise<never> {
   return scope === undefined ? never() : Promise.reject(new AttemptAborted("superseded"));
 }

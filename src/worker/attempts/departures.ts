@@ -1,5 +1,9 @@
-// Detects that a replay departs from its record: the handler starts new work although an earlier run made other
-// calls at that point. The cause is a deploy, or code that depends on something unrecorded.
+// Detects that a replay diverges from the task's recorded steps: the handler starts new work although an
+// earlier run made other calls at that point. The cause is a deploy, or code that depends on something
+// unrecorded.
+//
+// To rule out a difference in timing, a replay can be *paced*, which delivers the stored outcomes with their
+// original timing.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { StepKind } from "../../gen/mesh/v1/steps.js";
 import { type Call, type CallRecord, labelFor } from "./call-record.js";
@@ -51,14 +55,14 @@ export class Departures {
   /** Recorded calls that the handler may not have repeated yet, by position. */
   readonly #recorded: RecordedCall[];
   readonly #byLabel: ReadonlyMap<string, StoredStep>;
-  /** By the fence of each paced run: the position up to which it is paced, and its clock's offset. */
+  /** For each paced run, by fence: the position up to which it is paced, and the offset of its clock. */
   readonly #paced = new Map<number, { readonly to: number; offsetMs?: number }>();
   /** By fence, the start time of that run's first delivered step. */
   readonly #firstStartsMs = new Map<number, number>();
-  /** A paced replay has departed too, so the code has changed. */
+  /** A paced replay has diverged too, so the code has changed. */
   #hasPaceFailed = false;
 
-  /** @param paced positions up to which their runs are paced */
+  /** @param paced the step positions up to which earlier runs are replayed at their original pace */
   constructor(log: StepLog, calls: CallRecord, paced: readonly number[]) {
     this.#log = log;
     this.#calls = calls;
@@ -77,7 +81,10 @@ export class Departures {
     return last !== undefined && last.step.position > this.#forkOf(turn);
   }
 
-  /** Explains why a new call after an outcome is likely to be on another branch than the record, if it is. */
+  /**
+   * Explains why a new call after an outcome is probably on a different branch than the recorded one. Undefined
+   * if it is not.
+   */
   wrongBranch(call: Call, after: Turn): string | undefined {
     const expected = this.#expectedAfter(after);
     if (expected === undefined || call.label.includes(`"${RESERVED_STEP_PREFIX}`)) return undefined;
@@ -97,7 +104,7 @@ export class Departures {
   }
 
   /**
-   * For a departure after this outcome, the position up to which to retry at the original pace. Undefined if
+   * For a divergence after this outcome, the position up to which to retry at the original pace. Undefined if
    * that would not help.
    */
   positionToPace(after: Turn): number | undefined {
@@ -129,7 +136,7 @@ export class Departures {
     return Math.min(position, this.#missingRival(call.label)?.step.position ?? Infinity);
   }
 
-  /** A call that this run has not made, and that ended while the labelled one was in flight. */
+  /** A recorded call that this run has not made, and that finished while the labelled call was in flight. */
   #missingRival(label: string): RecordedCall | undefined {
     const own = this.#byLabel.get(label);
     if (own === undefined) return undefined;

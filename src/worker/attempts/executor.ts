@@ -144,8 +144,8 @@ export class Executor {
   }
 
   /**
-   * Returns the matching tasks that have not started, and resolves once none of them can start. Prefetched
-   * tasks are left to their start limit, which keeps them in order.
+   * Hands back the matching tasks that have not started, and resolves once none of them can start. Prefetched
+   * tasks are left to their start deadline, which keeps them in order.
    */
   async recall(matches: (assignment: TaskAssignment) => boolean): Promise<void> {
     const isRecalled = (one: TaskAssignment): boolean =>
@@ -422,7 +422,7 @@ export interface ExecutorOptions {
     request: MeshRequest,
     signal: AbortSignal,
   ) => Promise<MeshAnswer>;
-  /** Called for each attempt that failed or that its place gave back, before it is reported. */
+  /** Called for each attempt that failed or that its place handed back, before it is reported. */
   readonly failed?: (assignment: TaskAssignment, result: FailedResult) => void;
   /** Default 1 MiB. */
   readonly maxResultBytes?: number;

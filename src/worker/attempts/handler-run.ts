@@ -35,7 +35,10 @@ interface Frame {
   reject: (error: unknown) => void;
 }
 
-/** Middleware and handler share one context. It is used only if there is middleware. */
+/**
+ * Tracks whether a call comes from a middleware or from the handler, because they share one context. Used only
+ * if there is middleware.
+ */
 const levels = new AsyncLocalStorage<{ readonly run: HandlerRun; readonly level: number }>();
 
 export class HandlerRun {
@@ -59,7 +62,10 @@ export class HandlerRun {
   #interruption: Interruption | undefined;
   #hasShownLife = false;
   #hasLeftSteps = false;
-  /** The calls of middleware by label, and how many of them it has repeated in this attempt. */
+  /**
+   * The results of the middleware's calls by label, and how many of those calls it has repeated in this
+   * attempt.
+   */
   #middlewareCalls:
     Map<string, { readonly results: Promise<unknown>[]; repeated: number }> | undefined;
 
@@ -137,7 +143,7 @@ export class HandlerRun {
     });
   }
 
-  /** Makes a call of the context. */
+  /** Makes one of the handler context's calls, such as a step or a submission. */
   call<Value>(label: string, make: () => Promise<Value>): Promise<Value> {
     if (this.#handlerLevel === 0) return make();
     this.#awaited ??= new AwaitedCalls(() => this.#lazySteps?.run.suspender.check());
