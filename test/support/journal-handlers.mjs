@@ -40,7 +40,7 @@ function write(node, event, task, context, reason) {
     atNs,
     reason,
   };
-  // A single O_APPEND write keeps lines whole, even if the process is killed.
+  // A single O_APPEND write keeps each line intact, even if the process is killed.
   appendFileSync(join(folder(), `${node}.jsonl`), `${JSON.stringify(line)}\n`);
 }
 
@@ -207,7 +207,7 @@ export function handlersOf(node) {
       return null;
     },
 
-    /** Spins without yielding until it is aborted or BURN_AT_MOST_MS has passed. */
+    /** Spins without yielding until it is aborted or `BURN_AT_MOST_MS` has passed. */
     burn: {
       thread: true,
       handler: (/** @type {Task} */ task, /** @type {Context} */ context) => {

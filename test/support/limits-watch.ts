@@ -35,7 +35,7 @@ export class LimitsWatch {
     readonly truth: TaskStates,
   ) {}
 
-  /** The violations in commands that have just taken effect, with operations unwrapped. */
+  /** Returns the violations in commands that have just taken effect. Operations must already be unwrapped. */
   wrongs({ commands, atMs }: CommandBatch): string[] {
     return commands.flatMap(({ kind }) => {
       if (kind?.$case === "retry") for (const id of kind.value.taskIds) this.#retried.add(id);

@@ -21,7 +21,7 @@ export interface Observed {
  */
 export async function violations({ http, history, journal }: Observed): Promise<string[]> {
   const acknowledged = new Set(history.acknowledged());
-  const tasks = await waitFor("every acknowledged task has ended", async () => {
+  const tasks = await waitFor("every acknowledged task has finished", async () => {
     await reflected(http);
     const all = await allTasks(http);
     const left = all.filter(({ id, status }) => acknowledged.has(id) && !ENDED.includes(status));
@@ -58,7 +58,7 @@ export function faultsOf({ submissions, roles, lines, tasks }: Happened): string
 /** Waits until Redis has applied everything acknowledged so far, because a listing alone may be stale. */
 async function reflected(http: MeshHttp): Promise<void> {
   const { status } = await http.call("GET", `/tasks/${NO_TASK}?consistency=linearizable`);
-  if (status !== 404) throw new Error(`a linearizable read is answered ${status}`);
+  if (status !== 404) throw new Error(`a linearizable read returned status ${status}`);
 }
 
 async function allTasks(http: MeshHttp): Promise<TaskView[]> {
@@ -129,7 +129,7 @@ function runsOf(lines: readonly JournalLine[], momentary: boolean): Run[] {
       const ends = lines.filter(
         (line) => line.event !== "started" && line.fence === fence && line.node === node,
       );
-      // Infinity where there is none.
+      // Infinity if no event finished the run.
       const endedAtMs = Math.min(...ends.map((line) => msOf(line.atNs)));
       return { node, fence, startedAtMs, endedAtMs: momentary ? startedAtMs : endedAtMs };
     })

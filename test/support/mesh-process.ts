@@ -190,7 +190,7 @@ export class MeshProcess {
 
   /** Waits until all nodes are active and one is the leader. */
   async whole(): Promise<void> {
-    await waitFor("all nodes take work", async () => {
+    await waitFor("all nodes are active and one is the leader", async () => {
       const workers = await this.http.workers();
       const active = workers.filter(
         ({ id, state }) => state === "active" && this.nodeIds.includes(id),

@@ -212,7 +212,7 @@ export class ScenarioCluster {
       if (this.deliver(({ from, to }) => among.has(from) && among.has(to)) > 0) moved = true;
       if (!moved) return;
     }
-    throw new Error("the cluster does not come to rest");
+    throw new Error("the cluster does not become idle");
   }
 
   /** Takes a snapshot at the applied index and compacts the log up to it. */

@@ -260,7 +260,7 @@ function coreOptions(options: ReadonlyMap<string, string>): ScenarioOptions {
 
 function first(words: readonly string[]): NodeId {
   const [id] = words;
-  if (id === undefined) throw new Error("which server?");
+  if (id === undefined) throw new Error("the command needs a server id");
   return nodeId(id);
 }
 

@@ -72,7 +72,7 @@ function snapshotResult(result: SnapshotResponse["result"]): string {
   }
 }
 
-/** Term/index and content of each. */
+/** Formats each entry as its term/index and content. */
 export function formatEntries(entries: readonly Entry[]): string {
   return `[${entries.map(formatEntry).join(", ")}]`;
 }

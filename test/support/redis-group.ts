@@ -133,7 +133,7 @@ export class RedisGroup {
    */
   async whole(): Promise<void> {
     await waitFor(
-      "the group is whole",
+      "the group is healthy",
       async () => {
         const known = await Promise.all(this.#sentinels.map((one) => knownBy(one)));
         const primary = await this.primary();

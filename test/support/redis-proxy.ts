@@ -30,7 +30,7 @@ export class RedisProxy {
 
   get url(): string {
     const address = this.#server.address();
-    if (address === null || typeof address === "string") throw new Error("it does not listen");
+    if (address === null || typeof address === "string") throw new Error("the proxy is not listening");
     return `redis://127.0.0.1:${address.port}`;
   }
 

@@ -146,7 +146,7 @@ export class RedisServer {
   async compact(): Promise<void> {
     await this.ask(async (client) => {
       await client.bgrewriteaof();
-      await waitFor("the append-only file is written anew", async () => {
+      await waitFor("the append-only file has been rewritten", async () => {
         const info = await client.info("persistence");
         return /aof_rewrite_in_progress:0/.test(info) && /aof_rewrite_scheduled:0/.test(info);
       });

@@ -85,7 +85,10 @@ export class SimulatedLeader {
   readonly #watch = new LimitsWatch(this.table, this.truth);
   readonly #definitions = new DefinitionCache(1_000_000);
   #open = 0;
-  /** What workers announce when they attach. If positive, the leader also knows their types as short. */
+  /**
+   * The prefetch that workers announce when they attach. If positive, the leader also treats their task types
+   * as short.
+   */
   prefetch = 0;
   /** Overrides for the next leader. */
   settings: Partial<LeaderSettings> = {};

@@ -144,7 +144,7 @@ export class TestMesh {
     const { config } = mesh;
     mesh.#gateway = await startGateway({ config, logger: mesh.#logger, ...mesh.#shared });
     await mesh.whole(count);
-    await waitFor("all speak as they can", () => mesh.http.speaks(SPOKEN_VERSION));
+    await waitFor("the mesh has reached the latest version", () => mesh.http.speaks(SPOKEN_VERSION));
     return mesh;
   }
 
@@ -155,7 +155,7 @@ export class TestMesh {
     how: StartOptions = {},
   ): Promise<RunningNode> {
     const port = this.#ports[Number((how.portOf ?? id).slice(1))];
-    if (port === undefined) throw new Error(`no port is kept for ${id}`);
+    if (port === undefined) throw new Error(`no port is reserved for ${id}`);
     this.#known.add(id);
     const logger = this.#logger;
     const shared = this.#shared;
@@ -253,7 +253,7 @@ export class TestMesh {
     return followed?.id;
   }
 
-  /** Waits until one of these leads. */
+  /** Waits until one of these nodes is the leader. */
   leaderAmong(ids: readonly string[]): Promise<string> {
     return waitFor(`one of ${ids.join(", ")} leads`, () => {
       const leader = this.leaderNow();
@@ -274,7 +274,7 @@ export class TestMesh {
 
   /** Waits until all nodes follow one leader. */
   async everyoneFollows(): Promise<void> {
-    await waitFor("all follow one leader", () => {
+    await waitFor("all nodes follow one leader", () => {
       const leaders = [...this.nodes.values()].map(({ raft }) => raft.softState.leader);
       return leaders[0] !== undefined && leaders.every((leader) => leader === leaders[0]);
     });
@@ -282,7 +282,7 @@ export class TestMesh {
 
   /** Waits until the leader marks a node as lost. */
   async countsAsLost(id: string): Promise<void> {
-    await waitFor(`${id} counts as lost`, async () => {
+    await waitFor(`${id} is marked as lost`, async () => {
       return (await this.http.workers()).find((worker) => worker.id === id)?.state === "lost";
     });
   }
@@ -292,7 +292,7 @@ export class TestMesh {
     await waitFor("the links have healed", () => this.#links.rules().length === 0);
   }
 
-  /** Id of a node that does not lead. */
+  /** Returns the id of a follower. */
   async follower(): Promise<string> {
     const [id] = await this.followers();
     if (id === undefined) throw new Error("there is no follower");
@@ -306,7 +306,7 @@ export class TestMesh {
 
   /** Waits until `count` workers are active. */
   async whole(count: number): Promise<void> {
-    await waitFor(`${count} nodes take work`, async () => {
+    await waitFor(`${count} workers are active`, async () => {
       const workers = await this.http.workers();
       return workers.filter(({ state }) => state === "active").length === count;
     });
@@ -362,7 +362,7 @@ export class TestMesh {
   /** Waits until /health reports the mesh as degraded for a matching reason. */
   async degraded(reason: RegExp): Promise<void> {
     const seen = new Set<string>();
-    await waitFor(`it is degraded by ${String(reason)}`, async () => {
+    await waitFor(`the mesh is degraded by ${String(reason)}`, async () => {
       const { status, reasons } = await this.http.expectOk<HealthView>("GET", "/health");
       for (const one of reasons) seen.add(one);
       if (status === "degraded" && reasons.some((one) => reason.test(one))) return true;
@@ -371,7 +371,7 @@ export class TestMesh {
   }
 
   async healthy(): Promise<void> {
-    await waitFor("it is healthy", async () => {
+    await waitFor("the mesh is healthy", async () => {
       const { status, reasons } = await this.http.expectOk<HealthView>("GET", "/health");
       if (status !== "healthy") throw new Error(reasons.join(" | "));
       return true;

@@ -28,7 +28,7 @@ export async function waitFor<T>(
       failure = error;
     }
     if (Date.now() > deadline) {
-      throw new Error(`waited ${timeoutMs} ms in vain: ${what}`, { cause: failure });
+      throw new Error(`timed out after ${timeoutMs} ms waiting until: ${what}`, { cause: failure });
     }
     await sleep(POLL_MS);
   }

@@ -39,7 +39,7 @@ export class WorkerLink {
   /** Environment variables that route a process's gRPC through this link. */
   get environment(): NodeJS.ProcessEnv {
     const address = this.#server.address();
-    if (address === null || typeof address === "string") throw new Error("it does not listen");
+    if (address === null || typeof address === "string") throw new Error("the proxy is not listening");
     return { grpc_proxy: `http://127.0.0.1:${address.port}`, no_grpc_proxy: "", no_proxy: "" };
   }
 
@@ -78,7 +78,7 @@ export class WorkerLink {
 
   /** @param address host:port of a node */
   #relay(address: string, worker: Socket): void {
-    // The worker gave up in the meantime.
+    // The worker has disconnected in the meantime.
     if (worker.destroyed) return;
     const { hostname, port } = new URL(`http://${address}`);
     const node = connect(Number(port), hostname);

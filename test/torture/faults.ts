@@ -196,7 +196,7 @@ export class FaultInjection {
    */
   async #impair(rule: Readonly<Record<string, unknown>>): Promise<void> {
     const call = () => this.#mesh.http.call("PUT", "/chaos/links", rule);
-    const { status, body } = await waitFor("a gateway takes the rule", async () => {
+    const { status, body } = await waitFor("a gateway responds to the link rule", async () => {
       const answer = await call();
       return answer.status !== 503 && answer;
     });

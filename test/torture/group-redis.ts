@@ -129,7 +129,7 @@ export class GroupRedis implements TorturedRedis {
    * again.
    */
   async #compare(appliedIndex: number, replica: RedisServer): Promise<void> {
-    const found = await waitFor("the replica has read all that it was sent", async () => {
+    const found = await waitFor("the replica has lost its link to the primary", async () => {
       const standing = await standingOf(replica, MESH);
       return standing.link !== "connected" && standing;
     });

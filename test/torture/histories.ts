@@ -128,7 +128,7 @@ function violationOf(life: Life): string[] {
   const lines = life.operations.map((one) => {
     const times = [one.startMs, one.endMs].map((ms) => (ms - startMs).toFixed(0).padStart(6));
     const states = one.outcome.kind === "seen" ? ` ${one.outcome.states.join("|")}` : "";
-    const mark = one === stuckAt ? "   <- has no place" : "";
+    const mark = one === stuckAt ? "   <- cannot be linearized" : "";
     return `  ${times.join(" to ")} ms  ${one.call} ${one.outcome.kind}${states}${mark}`;
   });
   const head = `task ${life.id ?? "?"}, which ends as ${life.endsAs}`;

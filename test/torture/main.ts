@@ -66,7 +66,7 @@ async function checkHistories(): Promise<void> {
   for (let run = 0; run < runs; run += 1) {
     const seed = first + run;
     const durationMs = minutes * 60_000;
-    let text = "the mesh is started";
+    let text = "starting the mesh";
     const say = (line: string): void => void (text = line);
     const { violations, ...report } = await withProgress(
       () => ({ text, done: run, total: runs }),
@@ -76,7 +76,7 @@ async function checkHistories(): Promise<void> {
     for (const text of violations.slice(0, MAX_SHOWN)) print(`VIOLATION ${text}`);
     if (violations.length > 0) {
       const again = `--histories --seed ${seed} --minutes ${minutes} --nodes ${nodes} --clients ${clients}`;
-      print(`again: npm run torture -- ${again} --faults ${faults.join()}${SECURED}`);
+      print(`replay: npm run torture -- ${again} --faults ${faults.join()}${SECURED}`);
     }
     found += violations.length;
   }
@@ -94,7 +94,7 @@ else {
   const rate = number("rate", values.rate, 1, 5_000);
   const faults = faultsOf(FAULTS);
   const proxy = PROXIES.find((kind) => kind === values.proxy);
-  if (proxy !== values.proxy) refuse(`--proxy ${values.proxy}: give nginx or tcp`, USAGE);
+  if (proxy !== values.proxy) refuse(`--proxy ${values.proxy}: expected nginx or tcp`, USAGE);
   if (proxy === "nginx" && (values.secured || nodes !== 3)) {
     refuse("--proxy nginx needs three nodes without --secured: use --proxy tcp", USAGE);
   }
@@ -121,7 +121,7 @@ else {
     const only = values.faults === undefined ? "" : ` --faults ${values.faults}`;
     const again = `--seed ${seed} --minutes ${minutes} --nodes ${nodes} --rate ${rate}${only}`;
     const behind = proxy === undefined ? "" : ` --proxy ${proxy}`;
-    print(`again: npm run torture -- ${again}${behind}${SECURED}`);
+    print(`replay: npm run torture -- ${again}${behind}${SECURED}`);
     process.exitCode = 1;
   }
 }

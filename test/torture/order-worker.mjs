@@ -1,4 +1,4 @@
-// A worker for the order torture. It appends every execution and commit of a step to a shared journal.
+// A worker for the multi-step order test. It appends every execution and commit of a step to a shared journal.
 import { randomUUID } from "node:crypto";
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";

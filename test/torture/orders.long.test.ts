@@ -205,6 +205,6 @@ test("1,000 orders finish, no committed step runs again and no event is lost", a
     }),
   );
   expect(journal.executions, "the faults interrupted some steps").toBeGreaterThan(3 * ORDERS);
-  const verified = await waitFor("an audit", () => mesh.http.expectOk("POST", "/cluster/verify"));
+  const verified = await waitFor("the mesh can be audited", () => mesh.http.expectOk("POST", "/cluster/verify"));
   expect(verified).toMatchObject({ contradictions: [] });
 }, 360_000);

@@ -21,7 +21,7 @@ export class OwnRedis implements TorturedRedis {
   }
 
   async injectFault(fault: RedisFault): Promise<void> {
-    if (isGroupFault(fault)) throw new Error(`${fault}: there is one Redis alone`);
+    if (isGroupFault(fault)) throw new Error(`${fault} needs a Redis group`);
     const { pid, url } = this.#mesh.redis();
     switch (fault) {
       case "kill-redis":

@@ -1,4 +1,4 @@
-// The torture's proxy mode: workers and clients reach the mesh only through proxies that limit their
+// The proxy mode of a torture run. Workers and clients reach the mesh only through proxies that limit their
 // streams and restart.
 import path from "node:path";
 import { packageRoot } from "../cli/built-cli.js";

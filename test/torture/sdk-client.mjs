@@ -1,4 +1,4 @@
-// Submits the torture's batches with the SDK. It speaks the protocol of ../conformance/driver.ts.
+// Submits the batches of a torture run with the SDK. It uses the protocol of ../conformance/driver.ts.
 import { createInterface } from "node:readline";
 import { connect } from "taskmesh/client";
 

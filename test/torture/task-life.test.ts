@@ -27,7 +27,7 @@ test.each<[string, LifeOperation[], "completed" | "dead"]>([
     "completed",
   ],
   [
-    "a task that runs again unasked",
+    "a task that runs again without a retry",
     inTurn(["submit", done], ["read", dead], ["read", live]),
     "dead",
   ],
@@ -42,7 +42,7 @@ test.each<[string, LifeOperation[], "completed" | "dead"]>([
     "completed",
   ],
   [
-    "a key that is over while its task is there",
+    "a task that is reported as removed but still exists",
     inTurn(
       ["submit", done],
       ["submit", { kind: "seen", states: ["removed"] }],
@@ -51,12 +51,12 @@ test.each<[string, LifeOperation[], "completed" | "dead"]>([
     "completed",
   ],
   [
-    "an acknowledged task that is not there",
+    "an acknowledged task that is missing",
     inTurn(["submit", done], ["read", { kind: "seen", states: ["absent", "removed"] }]),
     "completed",
   ],
   [
-    "a cancellation that is told twice",
+    "a cancellation that succeeds twice",
     inTurn(["submit", done], ["cancel", done], ["cancel", done]),
     "completed",
   ],
@@ -71,7 +71,7 @@ test.each<[string, LifeOperation[], "completed" | "dead"]>([
     "dead",
   ],
   [
-    "a retry and a cancellation that were refused",
+    "a rejected retry followed by a rejected cancellation",
     inTurn(["submit", done], ["read", completed], ["retry", refused], ["cancel", refused]),
     "completed",
   ],

@@ -100,7 +100,7 @@ async function tortureWith(
   try {
     front = proxy && (await ProxyFront.start(proxy, mesh));
     workers = await ApplicationWorkers.start(WORKERS, mesh, journal, front?.grpc.address);
-    await waitFor("the events are open", () => client.isOpen);
+    await waitFor("the event stream is open", () => client.isOpen);
     // Separate random streams keep the faults independent of the load's speed.
     const chance = random.fork("faults");
     const load = new SteadyLoad(
@@ -120,7 +120,7 @@ async function tortureWith(
       }
       await pause(chance.below(MAX_PAUSE_MS));
       const fault = chance.pick(faults) ?? "kill-node";
-      say(`${load.acknowledged.size} acknowledged, ${client.told.length} changes told: ${fault}`);
+      say(`${load.acknowledged.size} acknowledged, ${client.told.length} changes received: ${fault}`);
       // A fault can fail because an earlier one has already killed its target.
       await faultInjection.injectFault(fault).catch((error: unknown) => {
         if (error instanceof FaultRefused) throw error;
@@ -132,7 +132,7 @@ async function tortureWith(
     say(`${load.acknowledged.size} acknowledged; now it may heal`);
     await redis.whole();
     await workedOff(mesh.http, say);
-    await waitFor("Redis is there", async () => (await mesh.http.cluster()).redis.connected);
+    await waitFor("Redis is connected", async () => (await mesh.http.cluster()).redis.connected);
     const records = new Map((await mesh.http.tasksOf(QUEUE)).map((record) => [record.id, record]));
     const healedMs = performance.now() - healedFromMs;
     const untold = await notTold(records, client);
@@ -221,10 +221,10 @@ async function notTold(
     );
     return due.filter(({ id }) => !told.has(id));
   };
-  await waitFor("the reader is told of each end", () => missing().length === 0).catch(
+  await waitFor("the event stream has delivered every completion", () => missing().length === 0).catch(
     () => undefined,
   );
-  return missing().map(({ id }) => ({ id, what: "completed, and its end was never told" }));
+  return missing().map(({ id }) => ({ id, what: "completed, but the event stream never delivered the completion" }));
 }
 
 /** Returns the tasks that completed more than once, or whose events were duplicated or out of order. */
@@ -239,11 +239,11 @@ function twice(records: ReadonlyMap<string, TaskView>, client: EventClient): Vio
     if (status === "completed") ends.set(id, (ends.get(id) ?? 0) + 1);
     const before = client.told[position - 1];
     if (before !== undefined && byPlace(before.at, at) >= 0) {
-      found.push({ id, what: `the change at ${at} was told after that at ${before.at}` });
+      found.push({ id, what: `the change at ${at} was delivered after the one at ${before.at}` });
     }
   });
   for (const [id, count] of ends) {
-    if (count > 1) found.push({ id, what: `told as completed ${count} times` });
+    if (count > 1) found.push({ id, what: `reported as completed ${count} times` });
   }
   return found;
 }

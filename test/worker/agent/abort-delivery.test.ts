@@ -1,4 +1,4 @@
-// A worker tells the leader that an attempt is over only after the abort has reached the handler's thread.
+// A worker reports that an attempt has stopped only after the abort has reached the handler's thread.
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";

@@ -10,7 +10,7 @@ import { assignmentOf } from "../support.js";
 
 const NO_TASK = Task.decode(new Uint8Array());
 const notCalled = (): never => {
-  throw new Error("not to be called");
+  throw new Error("unexpected call");
 };
 const goingOn = (): AbortSignal => new AbortController().signal;
 const child = (more: Partial<ChildRequest> = {}): ChildRequest => ({

@@ -46,7 +46,7 @@ test("a new leader is sent the reports again, within the same limit", async () =
   expect(await sent()).toEqual(["small", "a", "b"]);
 });
 
-test("after a reset, results go one at a time until some are confirmed", async () => {
+test("after a reset, results are sent one at a time until some are confirmed", async () => {
   const { sent, confirm, reset } = setUp();
   await sent();
 

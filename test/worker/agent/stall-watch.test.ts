@@ -77,7 +77,7 @@ describe("StallWatch", () => {
     await nextTurn();
     order.push("next turn");
 
-    await waitFor("it is found", () => order.includes("stall"));
+    await waitFor("the stall is detected", () => order.includes("stall"));
     expect(order).toEqual(["blocked", "stall", "next turn"]);
     expect(watch.counts().longestStallMs).toBeGreaterThanOrEqual(500);
   });

@@ -55,7 +55,7 @@ test.each([
   },
 );
 
-test("a distant worker asks for a longer permit, and one that stalled once does not", () => {
+test("a distant worker requests a longer permit, and one that stalled once does not", () => {
   const permit = new StartPermit();
   const needed = [5_000, 0, 1_000, 1_000, 60_000, 60_000].map((roundTripMs) => {
     permit.granted({ recallIndex: 0 }, 0, roundTripMs);

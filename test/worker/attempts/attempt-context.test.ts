@@ -10,10 +10,10 @@ import { assignmentOf } from "../support.js";
 
 describe("the context of a handler", () => {
   test.each<readonly [string, (context: HandlerContext) => HandlerContext]>([
-    ["as it is", (context) => context],
-    ["spread into another object", (context) => ({ ...context })],
-    ["inherited from", (context) => Object.create(context) as HandlerContext],
-    ["behind a proxy", (context) => new Proxy(context, {})],
+    ["directly", (context) => context],
+    ["after it is spread into another object", (context) => ({ ...context })],
+    ["through inheritance", (context) => Object.create(context) as HandlerContext],
+    ["through a proxy", (context) => new Proxy(context, {})],
   ])("exposes its signal %s", (_, wrapped) => {
     const order = new StopOrder();
     const { signal } = wrapped(contextOf(order));
