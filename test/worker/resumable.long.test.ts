@@ -13,7 +13,7 @@ let mesh: MeshProcess;
 
 beforeAll(async () => {
   mesh = await MeshProcess.start({ config: { worker: { handlers: MODULE } } });
-  await waitFor("the mesh has its newest version", () => mesh.http.speaks(SPOKEN_VERSION));
+  await waitFor("the mesh has reached the latest version", () => mesh.http.speaks(SPOKEN_VERSION));
 }, 180_000);
 afterAll(() => mesh.close());
 
@@ -45,7 +45,7 @@ test.for(["host", "thread", "app"])("a native timer wins its races in the %s", a
 test("a task is replayed if its worker dies while a native timer runs", async () => {
   const worker = startWorker();
   const id = await submit("app-timer");
-  await waitFor("it is suspended", async () => (await mesh.http.task(id)).history.length > 0);
+  await waitFor("the task is suspended", async () => (await mesh.http.task(id)).history.length > 0);
 
   worker.kill("SIGKILL");
   startWorker();

@@ -1,4 +1,4 @@
-// The code and the wrapped errors of what a handler throws.
+// Tests the details of a handler's error: its code and the errors that it wraps.
 import { expect, test } from "vitest";
 import { ErrorRelation } from "../../../src/gen/mesh/v1/task.js";
 import {

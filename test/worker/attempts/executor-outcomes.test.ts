@@ -74,10 +74,10 @@ describe("Executor: outcomes", () => {
   });
 
   test.each([
-    ["a value of undefined as null", () => undefined, "null"],
-    ["a null", () => null, "null"],
+    ["undefined as null", () => undefined, "null"],
+    ["null", () => null, "null"],
     ["a promise's value", () => Promise.resolve([1]), "[1]"],
-  ])("keeps %s", async (_name, handler, json) => {
+  ])("stores %s", async (_name, handler, json) => {
     const { executor, reports } = benchWith({ h: handler });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => {
@@ -97,7 +97,7 @@ describe("Executor: outcomes", () => {
       },
       "circular",
     ],
-    ["a result over the bound", () => "x".repeat(200), "202 bytes"],
+    ["over the size limit", () => "x".repeat(200), "202 bytes"],
   ])("fails without a retry if the result is %s", async (_name, handler, text) => {
     const { executor, reports } = benchWith({ h: handler }, { maxResultBytes: 100 });
     executor.run(assignmentOf("h"));
@@ -156,8 +156,8 @@ describe("Executor: outcomes", () => {
   });
 
   test.each([
-    ["half a character", ["\ud800"], "the handler's result.0 contains an unpaired surrogate"],
-    ["no end of nesting", nested(101), "is nested more than 100 levels deep"],
+    ["an unpaired surrogate", ["\ud800"], "the handler's result.0 contains an unpaired surrogate"],
+    ["too much nesting", nested(101), "is nested more than 100 levels deep"],
   ])("rejects a result with %s", async (_what, value, said) => {
     const { executor, reports } = benchWith({ h: () => value });
     executor.run(assignmentOf("h"));
@@ -210,13 +210,13 @@ describe("Executor: outcomes", () => {
     ["nothing", () => undefined, "NonError", "undefined"],
     ["an object with a cycle", () => cycle(), "NonError", "a value that cannot be read: object"],
     [
-      "an object whose text throws",
+      "an object whose getter throws",
       () => hostile(),
       "NonError",
       "a value that cannot be read: object",
     ],
     [
-      "what is named as an error is",
+      "a plain object with a name and a message",
       () => ({ name: "Odd", message: "no class" }),
       "Odd",
       "no class",
@@ -238,7 +238,7 @@ describe("Executor: outcomes", () => {
     ["a revoked proxy", () => revoked(), "proxy"],
     ["a getter that throws", () => hostile(), "never"],
     [
-      "a toJSON that throws what cannot be read",
+      "a toJSON that throws an unreadable value",
       () => ({
         toJSON: () => {
           throw thrownAs(revoked());

@@ -44,7 +44,7 @@ test.each(["card", "c".repeat(256)])(
 test.each<[string, (error: Error) => Error]>([
   ["itself", (error) => error],
   ["as a cause", (cause) => new Error("failed", { cause })],
-  ["in a group", (error) => new AggregateError([error])],
+  ["in an AggregateError", (error) => new AggregateError([error])],
 ])("steps run again if the error is rethrown %s", async (_, wrap) => {
   const task = new ScriptedTask();
   const [a, b] = [failsOnce(), failsOnce()];

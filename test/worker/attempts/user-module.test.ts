@@ -109,7 +109,7 @@ describe("loadUserTypes", () => {
       "const { proxy, revoke } = Proxy.revocable({}, {}); revoke(); export default proxy;",
       "failed to load",
     ],
-    ["throws what cannot be read", "throw Symbol('odd');", "Symbol(odd)"],
+    ["throws a value that is not an error", "throw Symbol('odd');", "Symbol(odd)"],
   ])("describes a default export that %s", async (_name, source, text) => {
     const path = await moduleOf(source);
     await expect(loadUserTypes(path)).rejects.toMatchObject({

@@ -32,7 +32,10 @@ const FAULTS: readonly Fault[] = ["crash", "crash", "stall", "shutdown"];
 export interface Operation {
   readonly kind: (typeof LEAVES | typeof GROUPS)[number];
   readonly id: string;
-  /** A duration. For a race, that of the I/O between its end and acting on it. */
+  /**
+   * A duration. For a race, it is the I/O time between the end of the race and the step that acts on the
+   * winner.
+   */
   readonly ms: number;
   /** How often its step fails before it succeeds. */
   readonly failures: number;
@@ -156,11 +159,11 @@ export async function check(seed: number, run: typeof interpret): Promise<string
   const outcome = await task.finish();
 
   if (outcome?.kind !== "result")
-    violations.push(`it did not complete: ${JSON.stringify(outcome ?? task.history.at(-1))}`);
+    violations.push(`the task did not complete: ${JSON.stringify(outcome ?? task.history.at(-1))}`);
   const taken = new Map<string, string>();
   for (const decision of [...runs.keys()].filter((name) => name.includes("="))) {
     const [id = ""] = decision.split("=");
-    if (taken.has(id)) violations.push(`it acted on both ${taken.get(id)} and ${decision}`);
+    if (taken.has(id)) violations.push(`the handler acted on both ${taken.get(id)} and ${decision}`);
     taken.set(id, decision);
   }
   if (violations.length > 0) {

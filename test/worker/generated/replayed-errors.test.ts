@@ -66,7 +66,7 @@ test("a response is stored even if it is not enumerable", () => {
   expect(restoreError(serializeError(error)).error).toHaveProperty("response.statusCode", 404);
 });
 
-test("the stored data is bounded, and has no credentials", () => {
+test("the stored data is limited in size and has no credentials", () => {
   const wide: Record<string, unknown> = { accessToken: "hidden" };
   for (let key = 0; key < 100; key += 1) wide[key] = { text: "x".repeat(1_000), wide };
   const response = { wide, request: { body: "hidden" }, status: 402 };

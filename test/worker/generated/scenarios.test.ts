@@ -242,7 +242,7 @@ describe("the marker of a call that follows a native timer", () => {
     expect([...task.children.keys()]).toEqual(["ship #1"]);
   });
 
-  test("names the call and the remedy if the task has no room for it", async () => {
+  test("names the call and the remedy if the task has reached its step limit", async () => {
     const task = refunding((ctx) => ctx.submit("refund"));
     task.rejectWrite = ({ name }) => (name === "taskmesh:call:1" ? "too_many_items" : undefined);
 
@@ -321,7 +321,7 @@ describe("middleware that holds a connection", () => {
       "that is short and parallel to a wait",
       (ctx, query) => Promise.all([ctx.waitForEvent("reply"), query(400).then(() => 1)]),
     ],
-  ])("keeps it during I/O %s, and still frees the slot", async ([, handler]) => {
+  ])("keeps it open during I/O %s, and still frees the slot", async ([, handler]) => {
     const task = connected(handler);
 
     await task.finish();
@@ -508,7 +508,7 @@ describe("after a deploy", () => {
       expect(done).toEqual(["pay a"]);
     });
 
-    test("it also fails if the loser's result had to wait for an earlier write", async () => {
+    test("the replay also fails if the loser's result had to wait for an earlier write", async () => {
       const { done, task } = racing(500);
       task.outage = { fromMs: 50, toMs: 4_000, of: "responses" };
 
@@ -718,7 +718,7 @@ describe("step options", () => {
     expect(signals).toMatchObject([{ aborted: true }]);
   });
 
-  test("a step with a timeout may finish before a sibling's failure ends the attempt", async () => {
+  test("a step with a timeout may finish before a sibling's failure fails the attempt", async () => {
     const mail = failing(1);
     let charges = 0;
     const task = new SimulatedTask((ctx, { native }) =>

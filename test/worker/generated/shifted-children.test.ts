@@ -84,7 +84,7 @@ describe.for(PAUSES)("with a pause for %s", (pause) => {
     ["a | c", "| c", "a"],
     ["a@ | c@", "| c@", "a"],
     ["a@ |", "x@ a@ |", "a"],
-  ] as const)("%s fails as %s, by its record", async ([before, after, children]) => {
+  ] as const)("%s fails as %s, because the record differs", async ([before, after, children]) => {
     expect(await deploy(before, after, pause)).toMatchObject({ children, result: DIVERGED });
   });
 });

@@ -58,7 +58,7 @@ export class SimulatedTask {
   readonly stopped = new Map<StopOrder, AttemptResult | undefined>();
   handler: SimulatedHandler;
   middleware: readonly WorkerMiddleware[] = [];
-  /** The task counts as stranded after this. */
+  /** The task counts as stuck after this much virtual time. */
   maxMs = 300_000;
   /** Returns the error code with which the mesh rejects a write, if it does. */
   rejectWrite: (step: NewStep) => string | undefined = () => undefined;

@@ -267,7 +267,7 @@ describe("a handler host whose module", () => {
     ["does not load", "throw new Error('broken inside');", "failed_to_load", "broken inside"],
     ["has no types", "export default 5;", "not_an_object", "must be an object"],
     [
-      "ends it",
+      "exits the host",
       "process.exit(4);",
       "failed_to_load",
       "exited while loading it: called process.exit(4)",

@@ -38,15 +38,15 @@ describe("the exit of a host", () => {
   });
 
   test.each([
-    ["it fell silent and nobody can look into it", { blocked: { number: undefined, forMs: 1 } }],
-    ["it fell silent in code of nobody's", { blocked: { number: 0, forMs: 1 } }],
-    ["code of nobody's ended it", { fallen: { number: 0, how: "threw", error: undefined } }],
+    ["the host was blocked and could not be inspected", { blocked: { number: undefined, forMs: 1 } }],
+    ["the host was blocked outside any attempt", { blocked: { number: 0, forMs: 1 } }],
+    ["an error was thrown outside any attempt", { fallen: { number: 0, how: "threw", error: undefined } }],
     [
-      "code of an attempt that had ended",
+      "an error came from a finished attempt",
       { fallen: { number: 9, how: "threw", error: undefined } },
     ],
-    ["its heap was full", { end: { kind: "out-of-memory" } as const }],
-    ["it ended without a word", {}],
+    ["the host ran out of memory", { end: { kind: "out-of-memory" } as const }],
+    ["the host exited without reporting a cause", {}],
   ])("marks every started attempt as lost if the cause is ambiguous: %s", (_, evidence) => {
     expect(verdict(evidence)).toMatchObject({
       told: ["lost", "lost", "given back"],

@@ -34,7 +34,7 @@ function block(bench: HostBench, type: string): () => void {
 }
 
 test.each(["blocks", "polls"])(
-  "a task behind a handler that %s is returned and never starts",
+  "a task queued behind a handler that %s is returned and never starts",
   async (type) => {
     const bench = await hostBench(MODULE);
     const unblock = block(bench, type);

@@ -237,7 +237,7 @@ describe("a handler in a thread", () => {
     expect(await bench.outcome("changes timers")).toMatchObject({ $case: "result" });
   });
 
-  test("waits for a thread while others overtake it", async () => {
+  test("waits for a free thread while other tasks overtake it", async () => {
     const bench = await threadBench({ maxThreads: 1 }, { slots: 4 });
     await untilItRuns(bench, "polite");
     bench.executor.run(assignmentOf("where", { taskId: "second" }));

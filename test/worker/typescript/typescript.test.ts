@@ -52,7 +52,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
   test.each([
     ["does not parse", "const a: number = 1;\n\nexport default { a: (task => ", /:3\)$/],
     ["throws", 'const a: string = "";\nthrow new Error("no setting" + a);', /no setting \(.*:2\)$/],
-    ["needs more than types taken out", "\nenum A { B }\nexport default {};", /enum.*:2\)$/],
+    ["uses syntax that type stripping does not support", "\nenum A { B }\nexport default {};", /enum.*:2\)$/],
   ])("a module that %s is rejected with its file and line", async (_how, source, expected) => {
     const userModule = await moduleOf({
       "handlers.ts": 'import "./other.ts";',
