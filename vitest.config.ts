@@ -1,10 +1,14 @@
-// How the tests run: `npm test` runs them after the checks of the house, `npm run test:all` the long ones, too.
+// Vitest configuration. `npm test` runs the tests after the static checks. `npm run test:all` adds the long
+// tests.
 import { readdirSync, readFileSync } from "node:fs";
 import { join, sep } from "node:path";
 import { configDefaults, defineConfig } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
 
-/** Half a minute to minutes each, for what changes seldom or is held in small by others. */
+/**
+ * Each takes from half a minute to several minutes. They cover code that rarely changes, or that smaller tests
+ * also cover.
+ */
 const LONG = [
   "test/**/*.long.test.ts",
   "test/cli/{recover-command,up}.test.ts",
@@ -47,7 +51,7 @@ const APART = [
   ...filesWithFakeClock(),
 ];
 
-/** These take minutes. Started last, they would run on alone after all others have finished. */
+/** These take minutes. If they started last, they would keep running after all other files have finished. */
 const SLOWEST =
   /\/test\/(install\/installed-package|languages\/python|compatibility\/.*\.long|proxies\/(python|typescript))\./;
 
@@ -69,12 +73,12 @@ export default defineConfig({
     sequence: { sequencer: SlowestFirst },
     exclude: [...configDefaults.exclude, ...(isAll ? [] : LONG)],
     setupFiles: ["test/support/wait-timeout.ts"],
-    // For two processors: tests of meshes wait for half of their time, but start processes of their own.
+    // Sized for two cores. Mesh tests are idle half of the time, but they also start their own processes.
     maxWorkers: 3,
     // Only a guard against hangs: CPU-bound property tests share two cores with meshes.
     testTimeout: 90_000,
     hookTimeout: 90_000,
-    // As test/support/wait-timeout.ts has it for `vi.waitFor`: by itself it is a second.
+    // The default is one second. This matches the `vi.waitFor` timeout in test/support/wait-timeout.ts.
     expect: { poll: { timeout: 20_000 } },
     projects: [
       {

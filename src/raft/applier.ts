@@ -22,7 +22,7 @@ export interface ApplierParts {
   readonly beforeRestore: () => Promise<void>;
   /** Called when the state machine reaches `index`. `entries` is empty if a snapshot was restored. */
   readonly onApplied: (index: LogIndex, entries: readonly Entry[]) => void;
-  /** The state machine failed outside of a call of `apply`. */
+  /** Called if the state machine fails outside a call to `apply`. */
   readonly onFatal: (error: unknown) => void;
 }
 
@@ -150,7 +150,7 @@ export class SnapshotContent implements AsyncIterable<Uint8Array> {
         this.#isReplaced = true;
         throw new SnapshotReplaced(meta.index);
       }
-      invariant(chunk.byteLength > 0, `snapshot ${meta.index} ends before its size`);
+      invariant(chunk.byteLength > 0, `snapshot ${meta.index} is shorter than its recorded size`);
       offset += chunk.byteLength;
       yield chunk;
       await setImmediate();

@@ -1,6 +1,6 @@
 // Drives the Raft core from the event loop. All inputs of one turn form a batch that shares an append message
-// and a disk sync. The driver passes messages to the transport, writes to the disk, and the rest of each
-// `Ready` to its owner.
+// and a disk sync. The driver sends each `Ready` batch's messages, persists its write and passes the rest to
+// its owner.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { RaftEvent, LogIndex, RaftCore, Ready, Write } from "./core/index.js";
 import { NodeStopped } from "./errors.js";
@@ -26,7 +26,7 @@ export class CoreDriver {
   readonly #stopping = new AbortController();
   #writes: Write[] = [];
   #writing: Promise<void> | undefined;
-  /** Messages were handed to the transport in this turn. */
+  /** Whether messages were passed to the transport in this turn. */
   #isSending = false;
   #scheduled: NodeJS.Immediate | undefined;
 
@@ -43,7 +43,10 @@ export class CoreDriver {
     return this.#stopping.signal.aborted;
   }
 
-  /** Fails if the disk is lost. Even an idle server must not lead or vote without its disk. */
+  /**
+   * Fails the driver if it loses access to the disk. Even an idle server must not lead or vote without its
+   * disk.
+   */
   watchDisk(): void {
     const { lost } = this.#options.log;
     lost?.addEventListener("abort", () => this.fail(lost.reason), { signal: this.signal });
@@ -83,7 +86,7 @@ export class CoreDriver {
       this.fail(error);
       return;
     }
-    // Most ticks of an idle server leave nothing to do.
+    // On an idle server, most ticks produce no output.
     if (this.#options.core.hasReady()) this.schedule();
   }
 

@@ -35,11 +35,11 @@ export interface RaftNodeOptions {
   readonly stateMachine: StateMachine;
   /** Called once if the node stops itself because the disk failed or an invariant was violated. */
   readonly onFatal: (error: unknown) => void;
-  /** Default 50. */
+  /** The duration of one tick. Default 50. */
   readonly tickMs?: number;
   /** Minimum election timeout. Each timeout is drawn at random from [n, 2n). Default 10. */
   readonly electionTicks?: number;
-  /** Default 1. */
+  /** Ticks between heartbeats. Default 1. */
   readonly heartbeatTicks?: number;
   /** Maximum payload of one append message. Default 256 KiB. */
   readonly maxEntriesBytes?: number;

@@ -242,12 +242,12 @@ export class RaftNode {
     return this.#slack.delayMs;
   }
 
-  /** A peer has sent its `loopDelayMs`. */
+  /** Records the `loopDelayMs` that a peer has sent. */
   reportLoopDelay(peer: NodeId, delayMs: number): void {
     this.#slack.reported(peer, delayMs);
   }
 
-  /** What is currently added to timeouts because this server or a peer is short of CPU time. */
+  /** The time currently added to timeouts because this server or a peer is short of CPU time. */
   get slackMs(): number {
     return this.#slack.slackMs;
   }
@@ -265,7 +265,7 @@ export class RaftNode {
     return this.#core.lastIndex();
   }
 
-  /** The last applied index. 0 after a start until the state machine is restored. */
+  /** The last applied index. After startup, it is 0 until the state machine is restored. */
   get appliedIndex(): LogIndex {
     return this.#applier.appliedIndex;
   }

@@ -155,7 +155,7 @@ export class SnapshotTaker {
     if (index <= (log.snapshot()?.index ?? 0)) return NONE;
     const term = log.term(index);
     const membership = this.#parts.core.membershipAt(index);
-    // A server that joined knows no configuration before the first that its log holds.
+    // A server that joined later does not know the configuration before its log's first configuration entry.
     if (term === undefined || membership === undefined || membership.voters.length === 0) {
       return NONE;
     }
@@ -195,7 +195,8 @@ function failed(error: unknown, signal: AbortSignal): Outcome {
 }
 
 /**
- * Reports errors from the content, which are harmless, so that they can be distinguished from disk failures.
+ * Reports errors thrown by the content, so that they can be distinguished from disk failures. They do not stop
+ * the node.
  */
 async function* watched(
   content: StateSnapshot["content"],

@@ -2,7 +2,7 @@
 import type { SoftState } from "./core/index.js";
 
 interface Wait {
-  /** Returns true if the state satisfies the wait. */
+  /** Resolves the waiter if the state satisfies it, and returns whether it did. */
   readonly see: (state: SoftState) => boolean;
   readonly reject: (error: Error) => void;
   readonly giveUp: GiveUp | undefined;
@@ -51,7 +51,7 @@ export class SoftStates {
     this.#listeners.tell(state);
   }
 
-  /** Rejects waits that have timed out. */
+  /** Rejects waiters that have timed out. */
   expire(nowMs: number): void {
     for (const wait of this.#waits) {
       if (wait.giveUp === undefined || wait.giveUp.atMs > nowMs) continue;

@@ -12,7 +12,7 @@ const MAX_FIRST_DELAY_MS = 50;
 /** The longest stalls, such as garbage collections, are several times the usual ones. */
 const SLACK_PER_DELAY = 8;
 const MAX_SLACK_TIMEOUTS = 10;
-/** A report does not decay, because a peer that has fallen silent may just be in a longer stall. */
+/** A peer's report does not decay, because a silent peer may be in an even longer stall. */
 const REPORT_LIFETIME_MS = 15_000;
 
 export class TimeoutSlack {
@@ -33,7 +33,7 @@ export class TimeoutSlack {
     return Math.max(0, Math.round(this.#peakMs - NOISE_MS));
   }
 
-  /** What to add to timeouts, as of the last tick. */
+  /** The time to add to timeouts, as of the last tick. */
   get slackMs(): number {
     return this.#slackMs;
   }
@@ -53,7 +53,7 @@ export class TimeoutSlack {
     this.#slackMs = Math.min(this.#maxSlackMs, SLACK_PER_DELAY * delayMs);
   }
 
-  /** A peer has sent its `delayMs`. */
+  /** Records the `delayMs` that a peer has sent. */
   reported(peer: NodeId, delayMs: number): void {
     if (delayMs === 0) this.#reports.delete(peer);
     else this.#reports.set(peer, { delayMs, atMs: this.#tickedAtMs ?? 0 });

@@ -3,7 +3,7 @@ import type { FairShare } from "../controls/queue-gates.js";
 import { MinHeap } from "../pending/min-heap.js";
 import type { Candidate, Opening, Selection } from "./policy.js";
 
-/** A node's ranking parameters for tasks with the same need. */
+/** A node's ranking parameters for tasks with the same requirements. */
 interface Standing {
   /** Nodes of a lower rank are filled before any node of a higher rank gets a task. */
   readonly rank: number;
@@ -70,7 +70,7 @@ export class LoadSelection implements Selection {
     this.#heap = new MinHeap(contestants, isBefore);
   }
 
-  /** @throws Error if no opening has a free slot, which is a bug in the caller */
+  /** @throws Error if no offer has a free slot, which is a bug in the caller */
   next(): Opening {
     for (let first = this.#heap.first(); first !== undefined; first = this.#heap.first()) {
       // Loads only grow during a turn, so if the first node's load is current, it is the least loaded.

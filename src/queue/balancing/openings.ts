@@ -1,4 +1,5 @@
-// Groups one turn's free slots by task need, so that nodes are filtered once per need instead of once per task.
+// Groups one scheduling turn's free slots by task requirements, so that nodes are filtered once per group
+// instead of once per task.
 import type { Line } from "../pending/line.js";
 import {
   type Candidate,
@@ -12,7 +13,7 @@ import {
 
 interface Choice {
   readonly type: string;
-  /** Openings that may have a free slot. Full ones are removed lazily. */
+  /** Offers that may have a free slot. Full ones are removed lazily. */
   readonly openings: Opening[];
   selection: Selection | undefined;
 }
@@ -20,9 +21,9 @@ interface Choice {
 class Openings {
   readonly #openings: readonly Opening[];
   readonly #policy: BalancerPolicy;
-  /** Needs without labels, by type. */
+  /** Groups that require no labels, by type. */
   readonly #byType = new Map<string, Choice>();
-  /** Needs with labels, by type and labels. Many lines may share one need. */
+  /** Groups that require labels, by type and labels. Many lines may share one group. */
   readonly #byNeed = new Map<string, Choice>();
   /** A cache of `#byNeed`, keyed by array identity. Each line passes the same array every time. */
   readonly #byList = new Map<Line["requires"], Choice>();
@@ -87,7 +88,7 @@ function hasFree({ openings }: Choice): boolean {
 
 // Workers may serve only some queues, so a turn's free slots are also grouped by queue.
 
-/** A need in one queue. */
+/** The requirements of a task, together with its queue. */
 export interface QueuedNeed extends Need {
   readonly queue: string;
 }
@@ -125,7 +126,7 @@ export class QueueOpenings {
     return this.#of(need.queue).take(need);
   }
 
-  /** Takes a slot of a worker that the caller has chosen, if this turn counts on that slot. */
+  /** Takes a slot from a worker that the caller has chosen, if the slot is among this turn's free slots. */
   takeFrom(worker: Candidate): void {
     const opening = this.#openings.find((one) => one.worker === worker);
     if (opening === undefined || opening.freeSlots === 0) return;

@@ -180,7 +180,7 @@ class LabelAwarePolicy implements BalancerPolicy {
     return new LoadSelection(contestants, this.#turns);
   }
 
-  /** Shares are not enforced, because a node that is kept free deliberately gets less work. */
+  /** Shares are not enforced, because this policy deliberately gives less work to a node that it keeps free. */
   shareOf(): undefined {
     return undefined;
   }

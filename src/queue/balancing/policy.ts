@@ -12,24 +12,24 @@ export const POLICY_NAMES = [
 ] as const;
 export type PolicyName = (typeof POLICY_NAMES)[number];
 
-/** A node that takes work in this turn. Invariant: 0 <= freeSlots. */
+/** The free slots that a worker offers in this scheduling turn. Invariant: 0 <= freeSlots. */
 export interface Opening {
   readonly worker: Candidate;
   /** Slots that are left in this turn. */
   freeSlots: number;
 }
 
-/** A task's type and required labels. Tasks with the same need can run on the same nodes. */
+/** A task's type and required labels. Tasks with the same requirements can run on the same nodes. */
 export interface Need {
   readonly type: string;
   readonly requires: readonly string[];
 }
 
-/** Chooses nodes for the tasks of one need, during one turn. Loads only grow while it is in use. */
+/** Chooses nodes for tasks with the same requirements, during one turn. Loads only grow while it is in use. */
 export interface Selection {
   /**
    * Returns the node for the next task. The caller must occupy the slot before calling again, and may call only
-   * while an opening has a free slot.
+   * while an offer has a free slot.
    */
   next(): Opening;
 }
@@ -37,7 +37,7 @@ export interface Selection {
 export interface BalancerPolicy {
   readonly name: PolicyName;
 
-  /** @param openings nodes that can run tasks of this need, each with a free slot; at least one */
+  /** @param openings nodes that can run these tasks, each with a free slot; at least one */
   select(need: Need, openings: readonly Opening[]): Selection;
 
   /**
@@ -47,7 +47,7 @@ export interface BalancerPolicy {
   shareOf(worker: Candidate): number | undefined;
 }
 
-// A node as balancing sees it: what it can run, how much it runs, and how fast it is.
+// A node as a policy sees it: its capabilities, its load and its speed.
 
 /** The fields of a worker's hello that affect balancing. */
 export type CandidateHello = Pick<

@@ -6,7 +6,7 @@
  * attempts.
  */
 const NEWEST_WEIGHT = 0.05;
-/** Attempts of a type on a node before its mean is trusted. */
+/** Minimum attempts of a type on a node before its mean is used. */
 const MIN_ATTEMPTS = 20;
 /** Added to each mean. Below this, clock resolution and event loop delay outweigh the node's speed. */
 const NOISE_MS = 20;
@@ -43,10 +43,13 @@ export class NodePace {
     return this.#overall;
   }
 
-  /** @returns whether the mean of the type may have changed */
+  /**
+   * Records a finished attempt.
+   * @returns whether the type's mean may have changed
+   */
   took(type: string, durationMs: number, completed: boolean): boolean {
     let mean = this.#means.get(type);
-    // A fast failure says nothing about the node's speed, but a slow one does.
+    // A fast failure reveals nothing about the node's speed, but a slow one does.
     if (!completed && (mean === undefined || durationMs <= mean.ms)) return false;
     if (mean === undefined) {
       mean = { ms: 0, attempts: 0, slowness: 1 };

@@ -91,7 +91,7 @@ export class QueueControls {
     }
     const resolved = resolvedLimits(limits);
     const keepsOthers = limits !== undefined && isRetentionOnly(limits);
-    // An earlier mesh has no retention to remove.
+    // An older mesh version has no retention setting to remove.
     const partial = this.#version() < TASK_CONTROL_SINCE ? undefined : { ...resolved, weight: 0 };
     return this.#configure(operation, {
       name,
@@ -179,8 +179,8 @@ function resolvedRate({ count, perMs, burst }: RateLimit, field: string): RateLi
   return { count, perMs, burst: burst === 0 ? ownBurst : burst };
 }
 
-// Queue limits from the configuration are logged only when the configuration changes. Until then, limits set at
-// run time stay in effect, even across leader changes.
+// Queue limits from the configuration are written to the log only when the configuration changes. Until then,
+// limits set at run time stay in effect, even across leader changes.
 
 /** Marks a queue that was removed from the configuration. */
 const NOTHING: QueueLimits = { ...NO_LIMITS, weight: 0 };
@@ -202,7 +202,7 @@ export function configuredChanges(
     });
     const before = table.get(name)?.configured;
     if (before !== undefined && isEqualLimits(before, limits)) continue;
-    // A rule that was set only at run time stays.
+    // Keep a rule that was set only at run time.
     const perKey = limits.perKey ?? (before?.perKey && NO_KEY_LIMITS);
     const retention = limits.retention ?? (before?.retention && {});
     changes.push({

@@ -43,7 +43,10 @@ export class QueueGates implements QueueGate {
   readonly #ahead = new QueueTable();
   /** Running tasks by queue, excluding those whose end is proposed. Zero counts are removed. */
   readonly #running = new Map<string, number>();
-  /** The same by "<queue>:<key>". Also counted without a limit, because one can be set at any time. */
+  /**
+   * Running tasks by "<queue>:<key>". They are counted even without a limit, because one can be set at any
+   * time.
+   */
   readonly #runningByKey = new PassingMap<string, number>();
 
   /**
@@ -76,7 +79,10 @@ export class QueueGates implements QueueGate {
     return concurrency === 0 && rate === undefined && perKey === undefined && !this.isPaused(queue);
   }
 
-  /** A prefetched task counts as running, so per-key concurrency and order hold. A rate needs real start times. */
+  /**
+   * A prefetched task counts as running, so per-key concurrency and ordering still hold. Rate limits rule out
+   * prefetch, because they need actual start times.
+   */
   allowsPrefetch(queue: string): boolean {
     const { concurrency, rate, perKey } = this.#ahead.limitsOf(queue);
     return concurrency === 0 && rate === undefined && perKey?.rate === undefined;

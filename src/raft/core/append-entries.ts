@@ -93,7 +93,7 @@ type Form = Pick<AppendRequest, "prevLogIndex" | "prevLogTerm" | "entries" | "te
 export function checkForm({ prevLogIndex, prevLogTerm, entries, term }: Form): void {
   let lastTerm = prevLogTerm;
   for (const [position, entry] of entries.entries()) {
-    invariant(entry.index === prevLogIndex + 1 + position, "an append has a gap");
+    invariant(entry.index === prevLogIndex + 1 + position, "the entries of an append are not contiguous");
     invariant(entry.term >= lastTerm && entry.term <= term, "an append's terms are out of order");
     lastTerm = entry.term;
   }
@@ -132,7 +132,7 @@ function reject(state: RaftState, message: AppendRequest): void {
     log.commit,
   );
   const hintTerm = log.term(hintIndex);
-  invariant(hintTerm !== undefined, "the hint is at or past the commit, so it is in the log");
+  invariant(hintTerm !== undefined, "the hint is at or after the commit index, so it must be in the log");
   respond(state, message, { success: false, rejectedIndex: prevLogIndex, hintIndex, hintTerm });
 }
 

@@ -58,7 +58,7 @@ function resultAfter(
   const from = logIndex(Math.min(prevIndex, log.lastIndex));
   const hintIndex = log.lastIndexWithTermAtMost(from, prevTerm, oldest);
   const hintTerm = log.term(hintIndex);
-  invariant(hintTerm !== undefined, "a hint is in the log, or just before it");
+  invariant(hintTerm !== undefined, "the hint must be in the log or immediately before it");
   return { kind: "conflict", hintIndex, hintTerm };
 }
 
@@ -75,7 +75,7 @@ export function noteOfferedLog(state: RaftState, voter: NodeId): void {
   }
 }
 
-/** Asks a voter for the entries after `baseIndex`. */
+/** Requests the entries after `baseIndex` from a voter. */
 function askFrom(
   state: RaftState,
   voter: NodeId,
@@ -144,7 +144,8 @@ function gather(state: RaftState, catchUp: CatchUpAsking, entries: readonly Entr
   catchUp.gatheredBytes += entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
   const last = catchUp.gathered.at(-1);
   if (entries.length === 0 || last === undefined) {
-    // The voter has no more entries. It has truncated its log since the rejection, or it was asked twice.
+    // The voter has no more entries. It has truncated its log since the rejection, or the request was a
+    // duplicate.
     askNextVoter(state, catchUp);
   } else if (isMoreUpToDate(state, last)) {
     adopt(state, catchUp, last);
@@ -168,11 +169,11 @@ function isMoreUpToDate({ log }: RaftState, last: Entry): boolean {
  */
 function adopt(state: RaftState, { gathered, baseIndex, baseTerm }: CatchUpAsking, last: Entry) {
   const { log, receiving } = state;
-  invariant(receiving.installing === undefined, "the log must not change under a snapshot");
+  invariant(receiving.installing === undefined, "the log must not change while a snapshot is being installed");
   invariant(log.matches(baseIndex, baseTerm), "the log has changed while it was to catch up");
   const news = gathered.filter(({ index, term }) => !log.matches(index, term));
   const [first] = news;
-  invariant(first !== undefined, "what is more up to date is in the log already");
+  invariant(first !== undefined, "the adopted log has no new entries");
   const isDropping = first.index <= log.lastIndex;
   becomeFollower(state, isDropping ? asTerm(state.term + 1) : state.term, undefined);
   resetElectionTimer(state);
@@ -199,7 +200,7 @@ function backUp(
   }
 }
 
-/** Gives up on the current voter and tries the next one, if any. */
+/** Abandons the current voter and tries the next one, if any. */
 function askNextVoter(state: RaftState, { others }: CatchUpAsking): void {
   const [next, ...rest] = others;
   const { log } = state;

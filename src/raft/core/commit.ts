@@ -1,5 +1,5 @@
 // Advances the leader's commit index. An entry commits when a quorum has it on disk and it is from the leader's
-// current term (§3.6.2). A commit frees room for proposals and advances configuration changes.
+// current term (§3.6.2). A commit frees capacity for proposals and advances configuration changes.
 import { invariant } from "./errors.js";
 import { maybeAdvanceMembership } from "./membership-change.js";
 import { quorumIndex } from "./quorum/joint.js";
@@ -15,8 +15,8 @@ interface LeaderLog {
 }
 
 /**
- * The commit rule (§3.6.2): the highest index that the leader of `currentTerm` may treat as committed.
- * No future leader may be able to overwrite that entry, and the commit index never decreases.
+ * The commit rule (§3.6.2). Returns the highest index that the leader of `currentTerm` may treat as committed.
+ * The entry there must be one that no future leader can overwrite. The commit index never decreases.
  *
  * @param stored the highest index that a quorum is known to have on disk
  */
@@ -36,7 +36,7 @@ export function maybeCommit(state: RaftState): void {
   const stored = quorumIndex(state.memberships.current.quorum, (id) =>
     id === state.id ? log.persisted : (peers.get(id)?.match ?? 0),
   );
-  invariant(Number.isFinite(stored), "a leader leads voters");
+  invariant(Number.isFinite(stored), "the leader's configuration has no voters");
   const index = nextCommitIndex(log, state.term, logIndex(stored));
   if (!log.commitTo(index)) return;
   leadership.replicationDue = true;

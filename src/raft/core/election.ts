@@ -22,7 +22,7 @@ interface LogEnd {
   readonly lastTerm: Term;
 }
 
-/** The server that is asked for its vote. */
+/** The server that receives a vote request. */
 interface Voter {
   readonly term: Term;
   /** The candidate that it has voted for in `term`, if any. */
@@ -98,7 +98,7 @@ function isUpToDate({ lastLogIndex, lastLogTerm }: Candidacy, own: LogEnd): bool
 /**
  * Whether to grant a vote (§3.4, §3.6.1). The caller has made the two terms equal, and saves the vote.
  *
- * A voter supports one candidate per term, and that candidate may ask again. A voter that knows the
+ * A voter supports one candidate per term, and that candidate may repeat its request. A voter that knows the
  * term's leader casts no new vote. No vote goes to a candidate whose log is less up to date.
  */
 export function shouldGrantVote(voter: Voter, request: Candidacy): boolean {
@@ -161,8 +161,7 @@ export function handleVoteRequest(state: RaftState, message: VoteRequest): void 
 }
 
 /**
- * Records a vote event. Call it before granting the vote, because it derives the rejection reason from the
- * state.
+ * Emits a vote event. Call it before granting the vote, because it derives the rejection reason from the state.
  */
 function noteVote(
   state: RaftState,

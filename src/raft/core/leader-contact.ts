@@ -14,7 +14,7 @@ export function hearFromLeader(state: RaftState, leader: NodeId): void {
   if (state.role !== "follower" || state.leader === undefined) {
     becomeFollower(state, state.term, leader);
   } else if (state.hastenedElections > 0) {
-    // The leader was reported gone but is alive.
+    // The leader was reported to have exited, but it is alive.
     state.hastenedElections = 0;
     resetElectionTimer(state);
   }

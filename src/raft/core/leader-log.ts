@@ -14,7 +14,7 @@ export function appendAsLeader(
   data: readonly Uint8Array[],
 ): readonly Entry[] {
   const { leadership, log } = state;
-  invariant(leadership !== undefined, "only a leader appends");
+  invariant(leadership !== undefined, "only a leader can append its own entries");
   const first = log.lastIndex + 1;
   const entries = data.map((bytes, position) => ({
     index: logIndex(first + position),

@@ -11,7 +11,7 @@ const COMPACT_SLOTS = 1024;
 /** Fills a dropped slot so that its entry can be garbage collected before the array is compacted. */
 const DROPPED: Entry = { index: logIndex(0), term: term(0), kind: "noop", data: new Uint8Array() };
 
-/** Size of an entry as all limits count it. */
+/** The size of an entry, as counted against every byte limit. */
 export function entryBytes(entry: Entry): number {
   return entry.data.byteLength + ENTRY_OVERHEAD_BYTES;
 }
@@ -27,7 +27,7 @@ export function limitBytes(entries: readonly Entry[], maxBytes: number): readonl
 }
 
 export class LogTail {
-  /** Slots before #dead are dropped; #slots[#dead] is the entry at `firstIndex`. */
+  /** The slot of the entry at `firstIndex` is `#dead`. Earlier slots have been dropped. */
   #slots: Entry[] = [];
   #dead = 0;
   #firstIndex: LogIndex;
@@ -81,7 +81,7 @@ export class LogTail {
   }
 
   push(entry: Entry): void {
-    invariant(entry.index === this.lastIndex + 1, "the log's tail has no gaps");
+    invariant(entry.index === this.lastIndex + 1, "the entry would leave a gap in the tail");
     this.#slots.push(entry);
     this.#bytes += entryBytes(entry);
   }

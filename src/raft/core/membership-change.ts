@@ -110,14 +110,14 @@ export function maybeAdvanceMembership(state: RaftState): void {
  */
 function enter(state: RaftState, membership: Membership): Entry {
   const [entry] = appendAsLeader(state, "membership", [encodeMembership(membership)]);
-  invariant(entry !== undefined, "one entry was appended");
+  invariant(entry !== undefined, "the configuration entry was not appended");
   maybeConfirmReads(state);
   return entry;
 }
 
 /**
- * Steps down once the leader's removal has committed (§4.2.2). An up-to-date voter is told to campaign
- * immediately.
+ * Steps down once the leader's removal has committed (§4.2.2). It sends TimeoutNow to an up-to-date voter,
+ * which campaigns immediately.
  */
 function stepDownRemoved(state: RaftState): void {
   const { leadership, log, memberships } = state;
@@ -133,8 +133,8 @@ function stepDownRemoved(state: RaftState): void {
 }
 
 /**
- * Stops tracking a removed server once it has been told of its removal, or after two election timeouts. A
- * server that never learns of it cannot win any votes.
+ * Stops tracking a removed server once it has been notified of its removal, or after two election timeouts. A
+ * server that never learns of its removal cannot win any votes.
  */
 export function tickDeparted(state: RaftState): void {
   const { leadership, log, config } = state;

@@ -47,7 +47,7 @@ export class MembershipLog {
   /** The configuration in effect. */
   get current(): MembershipRecord {
     const last = this.#records.at(-1);
-    invariant(last !== undefined, "there is always a configuration");
+    invariant(last !== undefined, "the membership log is empty");
     return last;
   }
 
@@ -66,7 +66,7 @@ export class MembershipLog {
     let found = false;
     for (const entry of entries) {
       if (entry.kind !== "membership") continue;
-      invariant(entry.index > this.current.index, "configurations come in log order");
+      invariant(entry.index > this.current.index, "configurations must be appended in log order");
       this.#records.push(record(entry.index, decodeMembership(entry.data)));
       found = true;
     }

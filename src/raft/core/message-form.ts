@@ -13,7 +13,7 @@ import type { Entry, LogIndex, Membership, Term } from "./types.js";
 const MAX_COUNT = 2 ** 48;
 const MAX_CHECKSUM = 2 ** 32 - 1;
 
-/** Describes why a message is malformed. Undefined if a correct server could have sent it. */
+/** Returns the reason why a message is malformed, or undefined if a correct server could have sent it. */
 export function flawOf(message: Message): string | undefined {
   const { term, admittedAt = 0 } = message;
   if (!isCount(term)) return `term ${term}`;

@@ -37,8 +37,8 @@ export interface VoteResponse extends Envelope {
 }
 
 /**
- * Asks a voter for the entries after a position in the candidate's log. Sent after a rejection for an outdated
- * log.
+ * Requests the entries after a position in the candidate's log from a voter. Sent after a rejection for an
+ * outdated log.
  */
 export interface CatchUpRequest extends Envelope {
   readonly kind: "catch-up-request";
@@ -52,7 +52,7 @@ export interface CatchUpResponse extends Envelope {
   readonly prevLogIndex: LogIndex;
   readonly prevLogTerm: Term;
   readonly result:
-    /** The following entries, as many as fit in one message. */
+    /** The entries after that position, as many as fit in one message. */
     | { readonly kind: "entries"; readonly entries: readonly Entry[] }
     /**
      * The voter lacks that entry. The hint is its last entry with a term of at most prevLogTerm (fast
@@ -129,12 +129,12 @@ export interface SnapshotResponse extends Envelope {
     | { readonly kind: "corrupt" };
 }
 
-/** Tells a voter to campaign immediately (§3.10). */
+/** Instructs a voter to campaign immediately (§3.10). */
 export interface TimeoutNow extends Envelope {
   readonly kind: "timeout-now";
 }
 
-/** A follower asks the leader for a read index (§6.4). */
+/** A follower's request to the leader for a read index (§6.4). */
 export interface ReadIndexRequest extends Envelope {
   readonly kind: "read-index-request";
   readonly requestId: number;

@@ -48,7 +48,7 @@ export interface RaftCoreOptions {
   readonly random: () => number;
   /** Minimum election timeout. Each timeout is drawn at random from [n, 2n). Default 10. */
   readonly electionTicks?: number;
-  /** Default 1. */
+  /** Ticks between heartbeats. Default 1. */
   readonly heartbeatTicks?: number;
   /** Maximum payload of one append message. Default 256 KiB. */
   readonly maxEntriesBytes?: number;
@@ -60,7 +60,7 @@ export interface RaftCoreOptions {
   readonly maxUncommittedBytes?: number;
   /** Maximum size of committed entries delivered but not yet reported as applied. Default 4 MiB. */
   readonly maxApplyingBytes?: number;
-  /** Default 256 KiB. */
+  /** Maximum size of one snapshot chunk. Default 256 KiB. */
   readonly snapshotChunkBytes?: number;
   /** Maximum reads waiting for a read index. Default 16384. */
   readonly maxPendingReads?: number;
@@ -71,7 +71,7 @@ export interface RaftCoreOptions {
   readonly leadershipPriority?: number;
   /** A leader that no longer hears from a quorum steps down (§6.2). Default true. */
   readonly checkQuorum?: boolean;
-  /** Default true (§9.6). */
+  /** Whether a pre-vote precedes each election (§9.6). Default true. */
   readonly preVote?: boolean;
   /**
    * Lets a candidate with an outdated log fetch the missing entries from a voter (docs/internals/raft.md).

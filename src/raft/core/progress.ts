@@ -43,7 +43,7 @@ export class Progress {
   ackedRound = 0;
   /** `match` at the last heartbeat response. If it has not advanced since, appends may have been lost. */
   matchAtHeartbeat: LogIndex = logIndex(0);
-  /** From the follower's last heartbeat response. */
+  /** The priority in the follower's last heartbeat response. */
   leadershipPriority = 0;
   /**
    * Index of the configuration that removed this follower. It no longer counts toward a quorum, but receives

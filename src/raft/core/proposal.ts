@@ -25,7 +25,7 @@ export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeR
   const entries = appendAsLeader(state, "command", data);
   const first = entries[0];
   const last = entries.at(-1);
-  invariant(first !== undefined && last !== undefined, "an entry for each was appended");
+  invariant(first !== undefined && last !== undefined, "the proposal appended no entries");
   uncommitted.batches.push({ lastIndex: last.index, bytes });
   uncommitted.bytes += bytes;
   return { kind: "accepted", index: first.index, term: first.term };

@@ -19,7 +19,7 @@ export type RaftEvent =
       readonly term: Term;
       /** The transport reported that the leader exited, so the election timeout was shortened. */
       readonly leaderGone: boolean;
-      /** Ticks since the last contact with a leader. Undefined if there was none or the leader is gone. */
+      /** Ticks since the last contact with a leader. Undefined if there was none or the leader has exited. */
       readonly silentTicks: number | undefined;
     }
   /** The server started a new term and requested votes (§3.4). */

@@ -15,7 +15,7 @@ interface WriteUnderWay {
   lastIndex: LogIndex;
 }
 
-/** applied <= applying <= min(commit, persisted) and max(commit, persisted) <= lastIndex. */
+/** Invariants: applied <= applying <= min(commit, persisted), and max(commit, persisted) <= lastIndex. */
 export class RaftLog {
   readonly #reader: LogReader;
   readonly #tail: LogTail;
@@ -37,7 +37,7 @@ export class RaftLog {
     const snapshotIndex = reader.snapshot()?.index ?? logIndex(0);
     invariant(applied >= snapshotIndex, "the state machine is behind the snapshot on disk");
     invariant(commit <= last, "the log on disk ends before what was committed");
-    invariant(applied <= last, "the log on disk ends before what was applied");
+    invariant(applied <= last, "the log on disk ends before the applied index");
     this.#reader = reader;
     this.#tail = new LogTail(logIndex(last + 1));
     this.#nextToWrite = logIndex(last + 1);
@@ -177,8 +177,8 @@ export class RaftLog {
   }
 
   /**
-   * Returns committed entries to apply, keeping about `maxApplyingBytes` outstanding at most. They must also be
-   * on the local disk, so that the state machine is never ahead of the log after a crash.
+   * Returns committed entries to apply, with at most about `maxApplyingBytes` outstanding. They must also be on
+   * the local disk, so that the state machine is never ahead of the log after a crash.
    */
   takeCommitted(maxApplyingBytes: number): readonly Entry[] {
     if (!this.hasCommitted(maxApplyingBytes)) return [];
@@ -186,7 +186,7 @@ export class RaftLog {
     const to = logIndex(Math.min(this.#commit, this.#persisted) + 1);
     const entries = this.entries(from, to, maxApplyingBytes - this.#applyingBytes);
     const last = entries.at(-1);
-    invariant(last !== undefined && entries[0]?.index === from, "unapplied entries are compacted");
+    invariant(last !== undefined && entries[0]?.index === from, "unapplied entries have been compacted");
     const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
     this.#batches.push({ lastIndex: last.index, bytes });
     this.#applyingBytes += bytes;
@@ -197,7 +197,7 @@ export class RaftLog {
 
   noteApplied(index: LogIndex): void {
     invariant(index <= this.#applying, `applied ${index} was never handed out`);
-    invariant(index >= this.#applied, "applied goes back");
+    invariant(index >= this.#applied, "the applied index must not decrease");
     this.#applied = index;
     let batch = this.#batches[0];
     while (batch !== undefined && batch.lastIndex <= index) {
@@ -209,7 +209,7 @@ export class RaftLog {
 
   /** Resets the log after a snapshot has replaced it on disk. */
   restore(meta: SnapshotMeta): void {
-    invariant(meta.index > this.#commit, "a snapshot would take back what is committed");
+    invariant(meta.index > this.#commit, "the snapshot is not ahead of the commit index");
     this.#tail.reset(logIndex(meta.index + 1));
     this.#lastTerm = meta.term;
     this.#nextToWrite = logIndex(meta.index + 1);

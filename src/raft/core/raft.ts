@@ -47,7 +47,7 @@ export class RaftCore {
     const config = resolveOptions(options);
     const { hardState } = config;
     const log = new RaftLog(config.log, hardState.commit, config.applied);
-    invariant(hardState.term >= log.lastTerm, "the log on disk is ahead of its term");
+    invariant(hardState.term >= log.lastTerm, "the log on disk has a higher term than the hard state");
     this.#state = {
       config,
       id: config.id,

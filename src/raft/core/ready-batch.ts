@@ -68,7 +68,7 @@ export function notePersisted(state: RaftState, sequence: number, snapshotCorrup
     if (snapshotCorrupt) abandonInstall(state);
     else finishInstall(state);
   } else {
-    invariant(!snapshotCorrupt, `write ${sequence} did not end a snapshot`);
+    invariant(!snapshotCorrupt, `write ${sequence} did not complete a snapshot`);
   }
   if (write.term === state.term && write.vote === state.id) countOwnVote(state);
   if (finishCatchUp(state)) maybeCampaign(state);
@@ -76,7 +76,10 @@ export function notePersisted(state: RaftState, sequence: number, snapshotCorrup
   maybeCommit(state);
 }
 
-/** Entries are not applied while a snapshot is being installed, because they may already be gone from disk. */
+/**
+ * Entries are not applied while a snapshot is being installed, because they may already have been removed from
+ * disk.
+ */
 function canApply({ receiving, log, config }: RaftState): boolean {
   return receiving.installing === undefined && log.hasCommitted(config.maxApplyingBytes);
 }

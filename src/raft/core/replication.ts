@@ -59,7 +59,7 @@ function sendAppend(
 ): void {
   const prevLogIndex = logIndex(next - 1);
   const prevLogTerm = state.log.term(prevLogIndex);
-  invariant(prevLogTerm !== undefined, "an append needs the term before it");
+  invariant(prevLogTerm !== undefined, "the term of the entry before an append is unknown");
   state.outbox.send({
     kind: "append-request",
     from: state.id,

@@ -74,7 +74,7 @@ export interface RaftStatus {
   readonly leader: NodeId | undefined;
   /**
    * Ticks since the last contact with a leader. Undefined on the leader, before any contact, or if the leader
-   * is gone.
+   * has exited.
    */
   readonly silentTicks: number | undefined;
   readonly commit: LogIndex;
@@ -86,6 +86,6 @@ export interface RaftStatus {
   /** Index of the entry that holds `membership`; 0 for the bootstrap configuration. */
   readonly membershipIndex: LogIndex;
   readonly transferringTo: NodeId | undefined;
-  /** Empty unless leader. */
+  /** Empty unless this server is the leader. */
   readonly peers: readonly PeerStatus[];
 }

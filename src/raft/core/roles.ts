@@ -8,7 +8,7 @@ import { noteCampaignFailed, noteElected } from "./willingness.js";
 import { type Campaign, type RaftState, silentTicks } from "./state.js";
 import type { NodeId, Term } from "./types.js";
 
-/** Range of the random delay before campaigning when the leader is known to be gone. */
+/** Range of the random delay before campaigning when the leader is known to have exited. */
 const HASTENED_SPREAD_TICKS = 3;
 /**
  * Number of elections that use the short timeout, to allow for split votes. The full timeout applies after
@@ -19,7 +19,7 @@ const NOTHING = new Uint8Array(0);
 
 /** Becomes a follower in `term`. `leader` is undefined if it is not yet known. */
 export function becomeFollower(state: RaftState, term: Term, leader: NodeId | undefined): void {
-  invariant(term >= state.term, "the term goes back");
+  invariant(term >= state.term, "the term must not decrease");
   const wasFollower = state.role === "follower";
   if (state.role === "leader") {
     const newerTerm = term > state.term ? term : undefined;
@@ -82,7 +82,7 @@ export function becomeCandidate(state: RaftState, isTakeover: boolean): void {
 
 /** Becomes the leader and appends a no-op, so that it has an entry of its own term to commit (§6.4). */
 export function becomeLeader(state: RaftState): void {
-  invariant(state.role === "candidate", "only a candidate is elected");
+  invariant(state.role === "candidate", "only a candidate can become the leader");
   noteElected(state);
   const votes = granters(state.campaign);
   state.outbox.happenings.push({ kind: "elected", term: state.term, votes });
@@ -128,8 +128,8 @@ export function resetElectionTimer(state: RaftState): void {
 }
 
 /**
- * Shortens the election timeout when the leader is reported gone. It still leaves time for one heartbeat, in
- * case the report is wrong.
+ * Shortens the election timeout when the leader is reported to have exited. It still leaves time for one
+ * heartbeat, in case the report is wrong.
  */
 export function hastenElections(state: RaftState): void {
   state.hastenedElections = HASTENED_ELECTIONS;

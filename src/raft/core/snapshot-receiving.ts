@@ -37,10 +37,10 @@ export function handleSnapshotChunk(state: RaftState, message: SnapshotChunk): v
   }
 }
 
-/** Resets the log to the durable snapshot and asks the driver to restore the state machine from it. */
+/** Resets the log to the durable snapshot and instructs the driver to restore the state machine from it. */
 export function finishInstall(state: RaftState): void {
   const { installing } = state.receiving;
-  invariant(installing !== undefined, "a snapshot was installed that nobody sent");
+  invariant(installing !== undefined, "an install finished, but no snapshot was being installed");
   const { meta, sender } = installing;
   state.receiving.installing = undefined;
   state.log.restore(meta);
@@ -55,7 +55,7 @@ export function finishInstall(state: RaftState): void {
 /** Handles a checksum mismatch. The log is unchanged, and the leader restarts the transfer. */
 export function abandonInstall(state: RaftState): void {
   const { installing } = state.receiving;
-  invariant(installing !== undefined, "a snapshot was refused that nobody sent");
+  invariant(installing !== undefined, "an install failed, but no snapshot was being installed");
   state.receiving.installing = undefined;
   respond(state, installing.sender, installing.meta, { kind: "corrupt" });
 }

@@ -36,7 +36,7 @@ export function maybeSendSnapshot(state: RaftState, id: NodeId, progress: Progre
 
 function maybeStart(state: RaftState, progress: Progress): boolean {
   const meta = state.log.snapshot();
-  // An unresponsive follower would only keep an old snapshot from being replaced.
+  // A transfer to an unresponsive follower would only delay the replacement of an old snapshot.
   if (meta === undefined || !progress.recentActive) return false;
   progress.becomeSnapshot(meta);
   return true;

@@ -29,20 +29,20 @@ export interface RaftState {
   electionElapsed: number;
   /**
    * Randomized for each election in [electionTicks, 2 * electionTicks), plus more for a low priority. Only a
-   * few ticks if the leader is known to be gone.
+   * few ticks if the leader is known to have exited.
    */
   electionTimeout: number;
   /**
-   * Remaining elections that use the short timeout. Set when the leader is gone, and cleared when a leader is
-   * heard from.
+   * Remaining elections that use the short timeout. Set when the leader exits, and cleared on contact with a
+   * leader.
    */
   hastenedElections: number;
   /** Extends the election and check-quorum timeouts while servers are short of CPU time. */
   slackTicks: number;
-  /** Ticks since a leader was heard from; Infinity before the first time (§4.2.3). */
+  /** Ticks since the last contact with a leader. Infinity before the first contact (§4.2.3). */
   leaderContactElapsed: number;
   leadershipPriority: number;
-  /** Backoff after leadership transfers to this server have failed. See willingness.ts. */
+  /** Backoff after leadership transfers to this server have failed. See effective-priority.ts. */
   readonly takeover: { failures: number; declinesForTicks: number };
   /** The highest index acknowledged to the leader, with the term and `admittedAt` of that acknowledgement. */
   acknowledged: {
@@ -96,7 +96,7 @@ export type CatchUp =
 export interface CatchUpAsking {
   readonly kind: "asking";
   readonly voter: NodeId;
-  /** Other voters that offered their logs, to ask if `voter` cannot help. */
+  /** Other voters that offered their logs, to try if `voter` cannot supply the entries. */
   readonly others: NodeId[];
   /** The local entry that `gathered` follows. commit <= baseIndex <= lastIndex. */
   readonly baseIndex: LogIndex;
@@ -171,8 +171,8 @@ export interface SnapshotReception {
 }
 
 /**
- * Ticks since the last contact with a leader. Undefined on the leader, before any contact, or if the leader is
- * gone.
+ * Ticks since the last contact with a leader. Undefined on the leader, before any contact, or if the leader has
+ * exited.
  */
 export function silentTicks({ role, leaderContactElapsed }: RaftState): number | undefined {
   return role !== "leader" && Number.isFinite(leaderContactElapsed)

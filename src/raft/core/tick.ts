@@ -26,7 +26,8 @@ function tickFollower(state: RaftState): void {
   state.electionElapsed += 1;
   state.leaderContactElapsed += 1;
   tickForwardedReads(state);
-  // Slack is for a slow leader, not for one that was never heard or is known to be gone.
+  // Slack is for a slow leader. It does not apply before any contact with a leader, or after the leader has
+  // exited.
   const slackTicks = Number.isFinite(state.leaderContactElapsed) ? state.slackTicks : 0;
   if (state.electionElapsed >= state.electionTimeout + slackTicks) maybeCampaign(state);
 }

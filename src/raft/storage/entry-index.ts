@@ -12,7 +12,7 @@ export interface EntryPlace {
 
 const INITIAL_CAPACITY = 1024;
 
-/** Holds firstIndex .. lastIndex without a gap. */
+/** Holds the entries from firstIndex to lastIndex, without gaps. */
 export class EntryIndex {
   #terms = new Float64Array(INITIAL_CAPACITY);
   #segments = new Float64Array(INITIAL_CAPACITY);
@@ -33,7 +33,7 @@ export class EntryIndex {
     return this.#firstIndex + this.#count - 1;
   }
 
-  /** Known for firstIndex - 1 .. lastIndex. */
+  /** Defined for indexes from firstIndex - 1 to lastIndex. */
   term(index: number): number | undefined {
     if (index === this.#firstIndex - 1) return this.#termBefore;
     return this.#has(index) ? this.#terms[this.#slot(index)] : undefined;
@@ -78,7 +78,7 @@ export class EntryIndex {
   dropBefore(index: number): void {
     if (index <= this.#firstIndex) return;
     const termBefore = this.term(index - 1);
-    if (termBefore === undefined) throw new RangeError(`nothing is known of entry ${index - 1}`);
+    if (termBefore === undefined) throw new RangeError(`the term of entry ${index - 1} is unknown`);
     this.#termBefore = termBefore;
     this.#head += index - this.#firstIndex;
     this.#count -= index - this.#firstIndex;
@@ -101,7 +101,7 @@ export class EntryIndex {
     return this.#head + index - this.#firstIndex;
   }
 
-  /** Moves the entries to the front of new arrays with room for twice as many. */
+  /** Moves the entries to the front of new arrays with capacity for twice as many. */
   #makeRoom(): void {
     const capacity = Math.max(INITIAL_CAPACITY, 2 * this.#count);
     const [from, to] = [this.#head, this.#head + this.#count];

@@ -1,4 +1,4 @@
-// Errors of the data directory. Each message is one line and includes the remedy.
+// Errors raised by the data directory. Each message is one line and includes the remedy.
 
 /** Thrown on open or read if durable data differs from what was written. */
 export class LogCorrupt extends Error {

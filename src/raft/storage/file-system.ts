@@ -23,7 +23,7 @@ export interface OpenFile {
 
 export interface FileSystem {
   open(file: string, mode: OpenMode): Promise<OpenFile>;
-  /** Names in the folder, sorted. */
+  /** Returns the names in the directory, sorted. */
   list(dir: string): Promise<readonly string[]>;
   rename(from: string, to: string): Promise<void>;
   remove(file: string): Promise<void>;

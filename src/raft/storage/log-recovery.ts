@@ -74,14 +74,14 @@ export async function isLogUnused(files: FileSystem, dir: string): Promise<boole
   return file.sizeBytes <= NEW_LOG_BYTES;
 }
 
-/** Sequence numbers of the segments in a folder, in order. */
+/** Returns the sequence numbers of the segments in a directory, in order. */
 async function listSegments(files: FileSystem, dir: string): Promise<readonly number[]> {
   const numbers = (await files.list(dir)).flatMap((name) => sequenceOf(name) ?? []);
   return numbers.sort((a, b) => a - b);
 }
 
 /**
- * Reads the log whose entries up to `snapshotIndex` are covered by a snapshot.
+ * Recovers the log. A snapshot covers its entries up to `snapshotIndex`.
  * @throws StateLost, LogCorrupt
  */
 export async function recoverLog(
@@ -130,7 +130,10 @@ export async function recoverLog(
   return { segments, index, hardState, end: tail.end, nextBatch: tail.nextBatch };
 }
 
-/** Undefined if the last segment has no complete batch, because of a crash while it was created. */
+/**
+ * Returns undefined if the last segment has no complete batch, which means that the server crashed while
+ * creating it.
+ */
 async function readSegment(
   files: FileSystem,
   path: string,

@@ -46,7 +46,7 @@ export interface RecordHead {
   readonly isBatchEnd: boolean;
 }
 
-/** One step of a batch. Its entries replace any existing ones from the first entry's index onward. */
+/** One write within a batch. Its entries replace any existing ones from the first entry's index onward. */
 export interface LogRecords {
   readonly hardState: HardState | undefined;
   readonly entries: readonly Entry[];
@@ -60,7 +60,7 @@ export function hardStateRecordBytes(state: HardState): number {
   return RECORD_HEADER_BYTES + HARD_STATE_HEADER_BYTES + Buffer.byteLength(state.vote ?? "");
 }
 
-/** The total size of the steps on disk. */
+/** The total size of the writes on disk. */
 export function sizeOf(steps: readonly LogRecords[]): number {
   let size = 0;
   for (const { hardState, entries } of steps) {

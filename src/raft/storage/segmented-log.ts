@@ -164,7 +164,7 @@ export class SegmentedLog {
 
   #active(): Segment {
     const active = this.#segments.at(-1);
-    invariant(active !== undefined, "a log has a segment");
+    invariant(active !== undefined, "the log has no segment");
     return active;
   }
 
@@ -175,7 +175,7 @@ export class SegmentedLog {
     for (const { entries } of steps) {
       for (const [place, { index }] of entries.entries()) {
         const isContinued = place === 0 ? index <= last + 1 : index === last + 1;
-        invariant(isContinued, `entry ${index} would leave a gap behind ${last}`);
+        invariant(isContinued, `entry ${index} would leave a gap after ${last}`);
         last = index;
       }
       lowest = Math.min(lowest, entries[0]?.index ?? Infinity);
@@ -198,7 +198,7 @@ export class SegmentedLog {
         at = putEntry(into, at, entry, batch, isLast && position === entries.length - 1);
       }
     }
-    invariant(at === total, "a batch is as long as was reckoned");
+    invariant(at === total, "the encoded batch does not have the computed size");
     return into.subarray(0, total);
   }
 

@@ -78,7 +78,7 @@ export class SnapshotStore {
     const draft = this.#incoming;
     invariant(
       draft?.sizeBytes === offset,
-      `chunk of snapshot ${meta.index} at ${offset}, where ${draft?.sizeBytes ?? 0} bytes are`,
+      `a chunk of snapshot ${meta.index} starts at ${offset}, but ${draft?.sizeBytes ?? 0} bytes are stored`,
     );
     await extend(draft, data);
   }
@@ -86,7 +86,7 @@ export class SnapshotStore {
   /** Makes the received chunks the current snapshot. Returns false if they do not match `meta`. */
   async install(meta: SnapshotMeta): Promise<boolean> {
     const draft = this.#incoming;
-    invariant(draft !== undefined, "a snapshot ends that never began");
+    invariant(draft !== undefined, "there is no incoming snapshot to install");
     if (draft.sizeBytes !== meta.sizeBytes || draft.checksum !== meta.checksum) {
       await this.#discardIncoming();
       return false;

@@ -84,7 +84,7 @@ export class RaftStorage implements DurableLog {
     identity: Pick<StorageIdentity, "serverId" | "meshId"> & Partial<StorageIdentity>,
     membership: Membership,
   ): Promise<void> {
-    invariant(this.#contents === undefined, "a data folder is initialised once");
+    invariant(this.#contents === undefined, "the data directory is already initialized");
     const { dir, files } = this.#foundation;
     const stored = {
       identity: { createdAtMs: Date.now(), supersedes: [], ...identity },
