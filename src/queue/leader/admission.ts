@@ -39,7 +39,10 @@ export class Admission {
     this.#checkApplyLag();
   }
 
-  /** Like results, steps are accepted while Redis is full, so that tasks can finish. @throws QueueError "overloaded" */
+  /**
+   * Steps are accepted while Redis is full, as results are, so that tasks can finish.
+   * @throws QueueError "overloaded"
+   */
   admitSteps(): void {
     this.#checkApplyLag();
   }

@@ -1,6 +1,6 @@
-// Steers a resumed task back to the worker that suspended it, which can then continue the run instead
-// of replaying it. A task that its wake event resumed briefly waits for a slot there. It waits outside
-// the pending set, so it blocks no other task, and queue limits apply to it afterwards as usual.
+// Routes a resumed task back to the worker that suspended it, which can then continue the run instead of
+// replaying it. If its wake event resumed the task, it waits briefly for a slot on that worker. It waits
+// outside the pending set, so it blocks no other task. Queue limits apply afterwards as usual.
 import { fits, takesQueue } from "../balancing/policy.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import {
@@ -15,7 +15,7 @@ import type { AttachedWorker, WorkerDirectory } from "./worker-directory.js";
 
 /** How long a woken task waits for a slot on its worker. */
 export const AFFINITY_WAIT_MS = 1_500;
-/** Beyond this many waiting tasks, the worker is only preferred. */
+/** Maximum waiting tasks. Further tasks prefer their worker but do not wait for it. */
 const MAX_WAITING = 10_000;
 
 export interface AffinityParts {
@@ -35,7 +35,7 @@ interface HeldTask {
 
 export class Affinity {
   readonly #parts: AffinityParts;
-  /** By worker ID, oldest first. */
+  /** Waiting tasks by worker ID, oldest first. */
   readonly #waiting = new Map<string, Set<HeldTask>>();
   #waitingCount = 0;
 
@@ -43,7 +43,7 @@ export class Affinity {
     this.#parts = parts;
   }
 
-  /** The worker that suspended the task, if that process can still be given it. */
+  /** The worker that suspended the task, if the same process is still available and can run it. */
   workerOf({ id, resumed, queue, type, requires }: PendingTask): AttachedWorker | undefined {
     const { suspensions, workers } = this.#parts;
     const process = resumed && suspensions.get(id)?.process;
@@ -53,7 +53,7 @@ export class Affinity {
     return canRun && workers.takesWork(worker) ? worker : undefined;
   }
 
-  /** Takes a task that has just become pending, if it should wait for its worker. Returns whether it did. */
+  /** Holds a newly pending task if it should wait for its worker. Returns whether the task is held. */
   tryHold(task: PendingTask): boolean {
     const suspension = this.#parts.suspensions.get(task.id);
     if (suspension === undefined || !isWoken(suspension)) return false;
@@ -68,7 +68,7 @@ export class Affinity {
     return true;
   }
 
-  /** Forgets the tasks that a client has changed. Redis reports those that are still pending. */
+  /** Drops the tasks that a client operation has changed. Redis reports those that are still pending. */
   dropTaken(): void {
     for (const all of this.#waiting.values()) {
       for (const waiting of all) {
@@ -78,14 +78,16 @@ export class Affinity {
     }
   }
 
-  /** Moves the tasks whose wait is over to the pending set, before the entry at `index` assigns tasks. */
+  /**
+   * Moves the tasks that have finished waiting to the pending set, before the entry at `index` assigns tasks.
+   */
   release(index: number, atMs: number): void {
     const { suspensions, speculativeState, pending, promotions } = this.#parts;
     for (const [workerId, all] of this.#waiting) {
       let released = 0;
       for (const waiting of all) {
         const { task, suspension, untilMs } = waiting;
-        // It may have been cancelled, or a read of the backlog may have found it.
+        // The task may have been cancelled, or a backlog read may already have loaded it.
         if (suspensions.get(task.id) === suspension && !speculativeState.isTaken(task.id)) {
           const worker = this.workerOf(task);
           const isBusy =
@@ -93,7 +95,8 @@ export class Affinity {
           if (isBusy && atMs < untilMs) break;
           released += 1;
           pending.add(task, index);
-          // The pending set may wait for Redis to reach `index`. A promotion ensures that the entry exists.
+          // The pending set may wait for Redis to reach `index`. Requesting a promotion ensures that this entry
+          // is proposed.
           promotions.expect(atMs);
         }
         all.delete(waiting);

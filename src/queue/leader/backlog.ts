@@ -14,22 +14,28 @@ import { pendingFromRedis } from "../task/pending-task.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import type { SpeculativeState } from "./speculative-state.js";
 
-/** Tasks, keys or line names per read. */
+/** Maximum tasks, keys or line names per read. */
 const READ_LIMIT = 2_000;
-/** Tasks read between two batches while entries wait to be applied. */
+/** Maximum tasks read between two batches while entries are waiting to be applied. */
 const READ_BUDGET = 4_000;
 /** The cost of a round trip, in tasks. */
 const ROUND_TRIP_COST = 100;
-/** How often to look for lines without a worker, and for new workers of the lines left to Redis. */
+/**
+ * Interval of the checks for in-memory lines that have no worker, and for Redis-only lines that have gained
+ * one.
+ */
 const UNSERVED_CHECK_MS = 500;
 
 export interface BacklogReader {
   /** Runs `read`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
-  /** The next line names. While the index is incomplete, it builds a part and returns "indexing". */
+  /**
+   * Returns the next page of line names. If the backlog index is incomplete, builds part of it and returns
+   * "indexing".
+   */
   pendingLines(after: string, limit: number): Promise<readonly string[] | "indexing">;
   readLine(query: LineQuery): Promise<LinePage>;
-  /** Keys without an unfinished task are omitted. */
+  /** Returns the oldest unfinished task of each key. Keys without one are omitted. */
   keyHeads(keys: readonly QueueKey[]): Promise<readonly KeyHead[]>;
 }
 
@@ -52,7 +58,7 @@ export class Backlog {
   readonly #readLimit: number;
   /** Ordered keys whose head may have changed. Bounded by the entries of one batch. */
   readonly #headsToCheck = new Map<string, QueueKey>();
-  /** The lines left in the current pass, the most urgent last. A pass can span batches. */
+  /** The lines left in the current pass, with the most urgent last. A pass can span batches. */
   #pass: Line[] = [];
   #listing: Listing | undefined;
   #nextListingMs = Infinity;
@@ -84,9 +90,9 @@ export class Backlog {
     this.#isLoaded = false;
   }
 
-  /** The key may have a new head. */
+  /** Schedules a read of the key's head, which may have changed. */
   checkHead({ queue, key }: QueueKey): void {
-    // Reloading scans all keys.
+    // Skip the check if the backlog is not loaded, because a reload scans all keys.
     if (!this.#isLoaded || !this.#parts.pending.isOrdered(queue)) return;
     this.#headsToCheck.set(`${queue}:${key}`, { queue, key });
   }
@@ -112,7 +118,7 @@ export class Backlog {
       const line = this.#pass.pop();
       if (line !== undefined) cost += await this.#read(line, redisIndex);
       else if (this.#listing === undefined) return;
-      // Free slots need not wait for the rest of the read-ahead.
+      // Fill free slots now, without waiting for the rest of the read-ahead.
       if (this.#pass.length === 0 && cost >= this.#readLimit) this.#parts.proposalTrigger.request();
     }
   }

@@ -42,16 +42,16 @@ import { WorkerDirectory } from "./worker-directory.js";
 /** Builds log entries: it batches commands, and assigns pending tasks to the workers' free slots. */
 export interface Scheduler {
   readonly log: MeteredLog;
-  /** Request it whenever there may be something to propose. */
+  /** Request a run whenever there may be something to propose. */
   readonly proposalTrigger: CoalescingTrigger;
   readonly proposer: EntryProposer;
   readonly speculativeState: SpeculativeState;
-  // Which tasks may start.
+  // These components decide which tasks may start.
   readonly pending: PendingSet;
   readonly gates: QueueGates;
   readonly holds: KeyHolds;
   readonly promotions: PromotionClock;
-  // Which worker gets them.
+  // These components decide which worker gets each task.
   readonly workers: WorkerDirectory;
   readonly policy: BalancerPolicy;
   readonly credit: PrefetchCredit;
@@ -95,7 +95,8 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
   });
 
   const policy = createPolicy(settings.balancer, parts.random);
-  // A limit of one forbids a second run after a lost worker, which a prefetched task would get.
+  // A prefetched task runs again if its worker is lost. A loss limit of 1 forbids that, so it disables
+  // prefetch.
   const mayRunAgain = Math.min(settings.losses.maxLosses, settings.losses.maxLapses) > 1;
   const credit = new PrefetchCredit({
     gates,
@@ -158,7 +159,7 @@ export interface RedisPipeline {
 }
 
 export interface RedisPipelineEvents {
-  /** Redis has applied more entries. */
+  /** Called when Redis has applied more entries. */
   readonly onApplied: () => void;
   /** Receives each new outcome. */
   readonly onOutcome: (outcome: ApplyOutcome) => void;
@@ -382,7 +383,7 @@ export function createSupervisor(
   return { attempts, recall, recoverer };
 }
 
-/** Explains why a task is not running. It only reads the state of the groups. */
+/** Creates the component that explains why a task is not running. It only reads the other components' state. */
 export function createWaitReasons(
   { now }: ResolvedLeaderParts,
   { speculativeState, pending, gates, workers, policy }: Scheduler,

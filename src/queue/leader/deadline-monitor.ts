@@ -7,7 +7,7 @@ import { waitUntilMs } from "../log-time/clocks.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 import type { ProposedTasks } from "./entry-proposer.js";
 
-/** Takes about a millisecond of Redis time per entry. */
+/** An entry of this size takes about a millisecond of Redis time. */
 const MAX_OVERDUE_PER_ENTRY = 500;
 /** Delay before retrying a failed Redis read. */
 const RETRY_AFTER_MS = 1_000;
@@ -40,9 +40,11 @@ export class DeadlineMonitor {
   #redisIndex = 0;
   /** Whether deadlines must be reloaded from Redis as soon as it is available. */
   #needsReload = true;
-  /** Newest entry that submits a task with a deadline. */
+  /** Index of the newest entry that submits a task with a deadline. */
   #lastSubmitIndex = 0;
-  /** Check again once Redis reaches this index. The last check ran before Redis had all submissions. */
+  /**
+   * The Redis index at which to check again, if the last check ran before Redis had applied all submissions.
+   */
   #recheckAtIndex = Infinity;
   #isChecking = false;
   #stopped = false;

@@ -12,7 +12,7 @@ export interface SubmissionReader {
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** The unfinished task that holds each unique key. */
   holders(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>>;
-  /** By the ID of each submission, the newest task that has its unique key, finished or not. */
+  /** For each submission ID, the newest task with the same unique key, finished or not. */
   newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>>;
   getTask(id: string): Promise<Task | undefined>;
   existing(ids: readonly string[]): Promise<ReadonlySet<string>>;
@@ -28,7 +28,7 @@ export interface ReadableRedis {
   readableIndex(): number;
   /** Resolves with true once Redis has applied the log up to `index`, or false on timeout. */
   reached(index: number): Promise<boolean>;
-  /** Resolves when a new leader can read Redis, or has waited long enough for that. */
+  /** Resolves when a new leader can read Redis, or after a timeout. */
   caughtUp(): Promise<void>;
 }
 
@@ -54,18 +54,18 @@ export interface ExistingTask {
   readonly definition: TaskDefinition | undefined;
   /** Whether the task was found in Redis. */
   readonly isStored?: boolean;
-  /** Resolves once the task is committed, with undefined if it already was. */
+  /** Resolves once the task is committed. The value is undefined if it was already committed. */
   readonly committed: Promise<CommitResult | undefined>;
 }
 
 /** The results of looking up submissions in Redis. */
 export interface LookupResult {
-  /** Undefined if Redis was needed and did not respond. */
+  /** The submitted IDs that exist in Redis. Undefined if Redis was needed and did not respond. */
   readonly stored: ReadonlySet<string> | undefined;
-  /** Undefined if Redis was needed and did not respond. */
+  /** Task IDs by idempotency key. Undefined if Redis was needed and did not respond. */
   readonly keys: ReadonlyMap<string, string> | undefined;
   readonly holders: ReadonlyMap<string, string> | undefined;
-  /** For the submissions that also match finished tasks, by their ID. */
+  /** The matching task by submission ID, for submissions whose unique key also matches finished tasks. */
   readonly retained: ReadonlyMap<string, string> | undefined;
   /** Whether each task in `after` exists; undefined if Redis was needed and did not respond. */
   readonly dependencies: ReadonlyMap<string, boolean> | undefined;
@@ -110,7 +110,10 @@ export class Deduplicator {
     this.#inFlightByKey.delete(idempotencyKeyOf(definition));
   }
 
-  /** Submissions that need Redis would otherwise be rejected in the first moments of every term. */
+  /**
+   * Waits for Redis to catch up if the submissions need it. Otherwise they would be rejected at the start of
+   * every term.
+   */
   ready(definitions: readonly TaskDefinition[], resend: boolean): Promise<void> | undefined {
     return resend || definitions.some(refersToOtherTasks)
       ? this.#parts.progress.caughtUp()
@@ -119,8 +122,9 @@ export class Deduplicator {
 
   /**
    * Looks up submissions in Redis, if the recent log may not be enough.
-   * @param matchingFinished those whose unique key also matches finished tasks. Applying the log cannot decide
-   *   that, because a restored Redis may hold other finished tasks.
+   * @param matchingFinished the submissions whose unique key also matches finished tasks. This cannot be
+   *   decided
+   *   when the log is applied, because a restored Redis may hold different finished tasks.
    */
   async lookUp(
     definitions: readonly TaskDefinition[],
@@ -153,7 +157,10 @@ export class Deduplicator {
     return { stored, keys, holders, retained, dependencies };
   }
 
-  /** The recent log cannot tell whether retention has removed a task, so Redis is asked about it too. */
+  /**
+   * Checks which dependencies exist. The recent log does not show whether retention has removed a task, so
+   * Redis is queried too.
+   */
   async #existing(ids: readonly string[]): Promise<ReadonlyMap<string, boolean> | undefined> {
     const { reader, speculativeState, progress, proposer } = this.#parts;
     const exists = new Map(ids.map((id) => [id, true]));
@@ -169,7 +176,7 @@ export class Deduplicator {
     const stored = await this.#read(() => reader.existing(unconfirmed));
     if (stored === undefined) return undefined;
     for (const id of unconfirmed) {
-      // An earlier slice of the same request may be submitting an unknown one right now.
+      // An earlier slice of the same request may be submitting the unknown task right now.
       if (!stored.has(id) && !wasKnown.has(id)) exists.delete(id);
       else exists.set(id, stored.has(id));
     }
@@ -231,7 +238,8 @@ export class Deduplicator {
     { stored, keys, holders, retained, dependencies }: LookupResult,
     earlierIds: ReadonlySet<string>,
   ): QueueError | undefined {
-    // A parent resubmits its children long afterwards. The cache has them only if it still has the parent.
+    // A parent may resubmit its children much later. The cache is sure to have them only if it still has the
+    // parent.
     if (
       stored === undefined &&
       joinsParent === true &&
@@ -271,7 +279,7 @@ export class Deduplicator {
     return this.#isKnown(id) && (speculativeState.isInMemory(id) || !definitions.mayBeRemoved(id));
   }
 
-  /** Whether the task is known to exist without asking Redis. */
+  /** Whether the task is known to exist without querying Redis. */
   #isKnown(id: string): boolean {
     const { speculativeState, definitions } = this.#parts;
     if (this.#inFlightById.has(id) || speculativeState.isInMemory(id)) return true;

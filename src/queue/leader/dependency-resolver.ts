@@ -6,7 +6,7 @@ import type { PromotionClock } from "./promotion-clock.js";
 
 /** Delay before retrying a failed read of the next scheduled time. */
 const RETRY_AFTER_MS = 1_000;
-/** Tasks per Settle command. Takes a few milliseconds of Redis time. */
+/** Maximum tasks per Settle command. A full command takes a few milliseconds of Redis time. */
 const MAX_SETTLED_PER_ENTRY = 500;
 
 export interface DependencyReader {
@@ -46,7 +46,7 @@ export class DependencyResolver {
   }
 
   /**
-   * Asks Redis whether work remains, because outcomes may have been missed.
+   * Queries Redis for remaining work, because outcomes may have been missed.
    * @throws RedisUnavailable
    */
   async reload(): Promise<void> {

@@ -43,7 +43,7 @@ const MIN_SUBMITS_IN_FLIGHT = 100;
  * The submission limit applies for this many entries after a task finishes, because more are likely to follow.
  */
 const THROTTLED_ENTRIES_AFTER_FINISH = 16;
-/** The time for a nearby client to receive a response and submit again. */
+/** How long results are delayed: the time for a nearby client to receive a response and submit again. */
 const NEXT_SUBMISSION_MS = 3;
 const MAX_ASSIGNMENTS_PER_ENTRY = 1_000;
 const MAX_PROMOTIONS_PER_ENTRY = 1_000;
@@ -104,11 +104,14 @@ export class EntryProposer {
   readonly #alarm: QueueAlarm;
   #inFlight = 0;
   #submitsInFlight = 0;
-  /** Entries since an attempt ended. */
+  /** Entries proposed since an attempt last finished. */
   #entriesSinceFinish = THROTTLED_ENTRIES_AFTER_FINISH;
-  /** What held results wait for: the submissions in flight to commit, and then a timer. */
+  /** What delayed results are waiting for: first the commit of the submissions in flight, then a timer. */
   #resultWait: "none" | "commit" | "over" | NodeJS.Timeout = "none";
-  /** These resolve when the latest submission with dependencies, or the latest expiry, is committed or lost. */
+  /**
+   * These resolve when the latest submission with dependencies, or the latest Expire command, is committed or
+   * lost.
+   */
   #lastDependentSubmit: Promise<unknown> | undefined;
   #lastExpiry: Promise<unknown> | undefined;
   #closed = false;
@@ -127,12 +130,12 @@ export class EntryProposer {
     return this.#outgoing.operationCount;
   }
 
-  /** Occurrences of schedules that are not in an entry yet. */
+  /** Schedule occurrences that are not in an entry yet. */
   get waitingFires(): number {
     return this.#outgoing.fireCount;
   }
 
-  /** Resolves with the index under which the tasks were committed. */
+  /** Resolves with the log index at which the tasks were committed. */
   submit(tasks: readonly TaskDefinition[]): Promise<number> {
     const committed = this.#add(() => this.#outgoing.submit(tasks));
     if (tasks.some(({ after }) => after.length > 0))
@@ -140,7 +143,10 @@ export class EntryProposer {
     return committed;
   }
 
-  /** Waits for the submissions so far, whose dependencies it could otherwise remove before they are held. */
+  /**
+   * Proposes an Expire command after the earlier submissions with dependencies have committed. Otherwise it
+   * could remove a dependency before retention holds it.
+   */
   expire(value: ExpireCommand): Promise<number> {
     const propose = (): Promise<number> => this.command({ $case: "expire", value });
     const committed = this.#lastDependentSubmit?.then(propose) ?? propose();
@@ -148,12 +154,14 @@ export class EntryProposer {
     return committed;
   }
 
-  /** A new promise for each `expire`. */
+  /**
+   * Resolves when the latest Expire command is committed or lost. Each call of `expire` replaces the promise.
+   */
   get lastExpiry(): Promise<unknown> | undefined {
     return this.#lastExpiry;
   }
 
-  /** The last entry that has been proposed. */
+  /** Index of the last proposed entry. */
   get lastIndex(): number {
     return this.#parts.log.nextIndex() - 1;
   }
@@ -247,8 +255,9 @@ export class EntryProposer {
   }
 
   /**
-   * A client that submits one task after another would find the disk busy with an entry of results.
-   * So results that arrive during a submission share the next one's entry, unless tasks are pending.
+   * Whether to delay an entry that would hold only results. Such an entry would keep the disk busy for a client
+   * that submits tasks one at a time. Results that arrive during a submission therefore share the next
+   * submission's entry, unless tasks are pending.
    */
   #shouldDelayResults(): boolean {
     const { pending, proposalTrigger } = this.#parts;

@@ -1,22 +1,25 @@
-// Flow control for submissions and steps. The leader works on a limited window of them at a time,
-// sized from the measured commit delay. Heartbeats, leases and reports bypass the window, so they
-// never wait behind more than that. See docs/internals/decisions/0029-flow-control.md.
+// Flow control for submissions and steps. The leader processes a limited window of them at a time, sized from
+// the measured commit delay. Heartbeats, leases and reports bypass the window, so they never wait behind more
+// than one window of work. See docs/internals/decisions/0029-flow-control.md.
 import { noLongerLeading, QueueError } from "../../contract/errors.js";
 import { CoalescingTrigger } from "./coalescing-trigger.js";
 
 const KIB = 1_024;
 /** Below this, the fixed cost of a commit would dominate. */
 const MIN_WINDOW_BYTES = 128 * KIB;
-/** Work that starts in one iteration of the event loop: a few milliseconds of CPU time. */
+/** Maximum bytes started in one iteration of the event loop, which is a few milliseconds of CPU time. */
 const MAX_SLICE_BYTES = 512 * KIB;
 const MAX_WINDOW_BYTES = 8 * KIB * KIB;
 const MIN_CREDIT_BYTES = 32 * KIB;
-/** Calls are rejected while this much waits for the window. */
+/** Calls are rejected while this many bytes are waiting for the window. */
 const MAX_WAITING_BYTES = 64 * KIB * KIB;
 /** The queueing delay that the window may add to a commit. */
 const QUEUEING_MS = 50;
 const MAX_TARGET_MS = 3_000;
-/** Redis may trail the log by this much before the window shrinks and stops moving. */
+/**
+ * If Redis lags behind the log by more than this, the window shrinks and committed slices keep their share of
+ * it.
+ */
 const REDIS_LAG_MS = 400;
 /** A slice keeps its share for at most this long, so that a stalled Redis does not block all calls. */
 const MAX_HOLD_MS = 1_000;
@@ -40,7 +43,10 @@ export interface FlowControllerParts {
 
 interface Slice {
   readonly bytes: number;
-  /** Shared by the slices of a call. Infinity once it has started: a call is never split. */
+  /**
+   * Shared by the slices of a call. The deadline is Infinity once one has started, so a call never times out
+   * partway.
+   */
   readonly call: { startByMs: number };
   readonly resolve: (release: Release) => void;
   readonly reject: (error: QueueError) => void;
@@ -72,7 +78,7 @@ export class FlowController {
   /** Bytes started since the last yield to the event loop. */
   #iterationBytes = 0;
   #mustYield = false;
-  /** The delay of a slice that has the window to itself: network, disk and CPU, but no queueing. */
+  /** The commit delay of a slice that is alone in the window: network, disk and CPU time, but no queueing. */
   #baseDelayMs = 0;
   #isClosed = false;
 
@@ -136,7 +142,7 @@ export class FlowController {
     return Math.max(MIN_CREDIT_BYTES, Math.round(2 * bytes));
   }
 
-  /** Rejects the calls that have timed out, and ends the holds that have expired. */
+  /** Rejects the calls that have timed out, and releases the held slices that have expired. */
   sweep(): void {
     const nowMs = this.#parts.monotonicMs();
     this.#reject(({ call }) => call.startByMs < nowMs, timedOut);
@@ -144,8 +150,8 @@ export class FlowController {
   }
 
   /**
-   * Frees the share of committed slices unless Redis is behind. Even the smallest window commits
-   * faster than a busy Redis applies, and reads and cancels wait for Redis.
+   * Frees the share of committed slices unless Redis is behind. Even the smallest window can commit faster than
+   * a busy Redis applies entries, and reads and cancellations wait for Redis.
    */
   releaseHeld(): void {
     if (this.#held.length === 0) return;

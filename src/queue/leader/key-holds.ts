@@ -1,4 +1,4 @@
-// Keeps an ordered key closed while the handler of a cancelled or overdue task is still running.
+// Keeps an ordered key blocked while the handler of a cancelled or overdue task is still running.
 //
 // The log ends such an attempt immediately and the leader recalls it. Its worker then lists it in each
 // keepalive until the handler returns. Holds are not replicated, so they end with the leader's term.
@@ -9,7 +9,7 @@ import type { WorkerDirectory } from "./worker-directory.js";
 export interface KeyHoldsParts {
   readonly gates: Pick<QueueGates, "isOrdered" | "holdKey" | "releaseKey">;
   readonly workers: Pick<WorkerDirectory, "get">;
-  /** The key may start its next task. */
+  /** Called when the key may start its next task. */
   readonly onOpened: (queue: string, key: string) => void;
   readonly monotonicMs: () => number;
 }
@@ -17,7 +17,7 @@ export interface KeyHoldsParts {
 interface Hold {
   readonly key: string;
   readonly expiresAtMs: number;
-  /** The entry that ended the attempt; Infinity until it has committed. */
+  /** Index of the entry that ended the attempt. Infinity until it has committed. */
   index: number;
 }
 
@@ -30,7 +30,7 @@ export class KeyHolds {
     this.#parts = parts;
   }
 
-  /** The attempt is being ended without a report from its worker. */
+  /** Holds the key of an attempt that is being ended without a report from its worker. */
   begin(running: RunningTask): void {
     const { gates, workers, monotonicMs } = this.#parts;
     const { queue, concurrencyKey: key } = running.assignment;
@@ -50,7 +50,10 @@ export class KeyHolds {
     }
   }
 
-  /** Of the tasks recalled up to `recalledIndex`, the worker is running only these. */
+  /**
+   * Releases the holds of handlers that have returned. Of the tasks recalled up to `recalledIndex`, the worker
+   * is still running only `runningTaskIds`.
+   */
   confirmed(workerId: string, recalledIndex: number, runningTaskIds: readonly string[]): void {
     for (const [running, hold] of this.#holds) {
       if (running.nodeId !== workerId || recalledIndex < hold.index) continue;
@@ -58,7 +61,7 @@ export class KeyHolds {
     }
   }
 
-  /** Releases the holds that have reached their limit. */
+  /** Releases the holds that have expired. */
   sweep(): void {
     const nowMs = this.#parts.monotonicMs();
     for (const [running, hold] of this.#holds)

@@ -1,5 +1,5 @@
-// Decides which task types are accepted: those that a live worker handles or that the mesh remembers. After an
-// election or a disconnect, workers get a moment to attach before any other type is rejected.
+// Decides which task types are accepted: those that a live worker handles or that are recorded in the log.
+// After an election or a disconnect, workers get a grace period to attach before any other type is rejected.
 import { noLongerLeading } from "../../contract/errors.js";
 import { DEFAULT_QUEUE, isExternalWorker } from "../../contract/input/identifiers.js";
 import { nearest } from "../../contract/input/nearest.js";
@@ -18,10 +18,13 @@ const MAX_LISTED_TYPES = 20;
 /** Character comparisons per second for suggestions, so that a batch of bad names cannot stall the leader. */
 const SUGGESTION_BUDGET = 4_000_000;
 
-/** Starts the name of a record that stands for a fallback worker. No task type contains it. */
+/** Prefix of the records that represent fallback workers. No task type contains it. */
 const FALLBACK_PREFIX = "\u0001";
 
-/** @param queue default: all queues */
+/**
+ * The record name for a fallback worker.
+ * @param queue default: all queues
+ */
 const fallbackRecord = (queue = ""): string => FALLBACK_PREFIX + queue;
 const isType = (name: string): boolean => !name.startsWith(FALLBACK_PREFIX);
 
@@ -84,13 +87,13 @@ export class KnownTypes {
     return `no active worker handles type ${JSON.stringify(type)}: ${listing}; ${remedy}`;
   }
 
-  /** A worker has attached. */
+  /** Retries the waiting calls, because the new worker may handle their types. */
   attached(): void {
     this.#catalog = undefined;
     this.#wake();
   }
 
-  /** A worker has detached, possibly only for a moment. */
+  /** Restarts the grace period, because the worker may attach again soon. */
   detached(): void {
     this.#stableSinceMs = this.#parts.monotonicMs();
   }
@@ -145,7 +148,7 @@ export class KnownTypes {
   }
 }
 
-// Writes the types that workers declare to the log, and knows them before they are committed.
+// Writes the types that workers declare to the log. A type counts as known even before its declaration commits.
 
 const MAX_TYPES_PER_COMMAND = 256;
 
@@ -158,7 +161,7 @@ export interface TypeRecorderParts {
 
 export class TypeRecorder {
   readonly #parts: TypeRecorderParts;
-  /** Declarations that wait for their commit, or for the mesh version. */
+  /** Declarations that are waiting for their commit, or for a mesh version that supports them. */
   readonly #uncommitted = new TypeTable();
   #isProposing = false;
 

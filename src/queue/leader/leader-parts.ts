@@ -42,7 +42,10 @@ export interface LeaderSettings {
   readonly maxUnappliedBytes: number;
   readonly defaults: SubmissionDefaults;
   readonly retention: RetentionSettings;
-  /** The wait after which a task shares in the starts of higher priorities; 0: never. */
+  /**
+   * After waiting this long, a task gets a share of the starts that would go to higher priorities. 0 disables
+   * aging.
+   */
   readonly agingMs: number;
   readonly balancer: BalancerSettings;
   /** Queue limits from the configuration. Default: none. */
@@ -89,17 +92,17 @@ export interface LeaderParts {
   /** Fences up to this index are from before a recovery. Default: there was none. */
   readonly recoveredIndex?: number | undefined;
   readonly definitions: DefinitionCache;
-  /** Log time in milliseconds since the epoch. It never goes back or stops. */
+  /** Log time in milliseconds since the epoch. It never moves backward or stops. */
   readonly now: () => number;
   /** Monotonic time in milliseconds, for leases. Default: the process's clock. */
   readonly monotonicMs?: () => number;
-  /** Added to timeouts for silence while the nodes are short of CPU time. Default: none. */
+  /** Added to liveness timeouts while the nodes are short of CPU time. Default: none. */
   readonly slackMs?: (() => number) | undefined;
   /** Encrypts task data and results. Default: no encryption. */
   readonly seals?: Seals | undefined;
-  /** Smaller in tests. */
+  /** Limits on the pending tasks in memory. Tests use smaller ones. */
   readonly pendingLimits?: PendingLimits;
-  /** Tasks read from Redis at a time. */
+  /** Maximum tasks read from Redis at a time. */
   readonly backlogReadLimit?: number;
   /**
    * Returns false while this node may no longer be the leader, so no worker may be declared lost. Default:

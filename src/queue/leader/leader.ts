@@ -64,7 +64,10 @@ export class QueueLeader {
   readonly #deferrable = new Set<number>();
   #sweepTimer: NodeJS.Timeout | undefined;
   #closed = false;
-  /** The mesh version at which the configured limits were last proposed. Per-key limits wait for theirs. */
+  /**
+   * The mesh version at which the configured limits were last proposed. Per-key limits wait for a version that
+   * supports them.
+   */
   #configuredVersion: number | undefined;
 
   constructor(parts: LeaderParts) {
@@ -130,10 +133,10 @@ export class QueueLeader {
     this.holds.committed(changes, index);
     this.#supervisor.recoverer.committed(changes);
     this.attempts.committed();
-    // The entry may have raised the mesh version that these two are waiting for.
+    // The entry may have activated a mesh version that the configured limits or the type declarations need.
     if (this.#configuredVersion !== undefined) this.#proposeConfiguredLimits();
     this.#handlers.typeRecorder?.flush();
-    // The microtask puts Redis behind the commit notices of this event loop iteration.
+    // The microtask delays the Redis write until the commit notices of this event loop iteration are sent.
     if (this.#deferrable.delete(index)) this.#redis.sync.defer();
     else queueMicrotask(() => this.#applyTrigger.request());
   }
@@ -163,13 +166,16 @@ export class QueueLeader {
     return worker;
   }
 
-  /** If the worker is killed before its tasks finish, a later leader must not count that against them either. */
+  /**
+   * Logs that a worker is shutting down. If it is killed before its tasks finish, a later leader must not count
+   * that as a loss for those tasks.
+   */
   #recordShutdown({ id: nodeId, hello, draining, running }: AttachedWorker): void {
     const { drains, version } = this.#parts;
     if (!draining || running === 0 || !isExternalWorker(nodeId)) return;
     const { startedAtMs } = hello;
     if (version() < SHUTDOWNS_SINCE || drains?.holds(nodeId, startedAtMs)) return;
-    // The worker repeats its hello to the next leader.
+    // A failure is harmless, because the worker repeats its hello to the next leader.
     this.command({ $case: "drainNode", value: { nodeId, startedAtMs } }).catch(() => undefined);
   }
 
@@ -198,7 +204,7 @@ export class QueueLeader {
   detach(nodeId: string): void {
     const { types, typeRecorder } = this.#handlers;
     const worker = this.workers.get(nodeId);
-    // Its types may have been evicted while it was connected.
+    // Record the worker's types again, because they may have been evicted while it was connected.
     if (worker !== undefined) typeRecorder?.record(worker.hello);
     this.workers.detach(nodeId);
     types.detached();

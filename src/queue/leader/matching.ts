@@ -22,13 +22,12 @@ export interface MatchResult {
 const NO_MATCHES: MatchResult = { assigns: [], openings: [], opensAtMs: Infinity, overdue: [] };
 
 /**
- * Assigns up to `limit` tasks: the most urgent first, each to the node that the policy picks among
- * those with a free slot, the type and the labels. Takes the tasks out of `pending` and the slots
- * out of `workers`.
+ * Assigns up to `limit` tasks, the most urgent first. The policy picks a node for each from those that have a
+ * free slot, the type and the labels. Removes the tasks from `pending` and occupies their slots in `workers`.
  *
  * @param atMs time of the entry that will hold the assignments
- * @param credit used only after the free slots of all workers; default: no prefetch
- * @param affinity names the worker that gets a task ahead of the policy's choice, if it has a free slot
+ * @param credit used only after the free slots of all workers are filled; default: no prefetch
+ * @param affinity names a preferred worker, which overrides the policy if it has a free slot
  */
 export function matchTasks(
   pending: PendingSet,
@@ -95,8 +94,8 @@ export function matchTasks(
 }
 
 /**
- * Reduces the credit in `openings` to what the next task permits. If that task needs a real slot, the workers
- * that can run it get nothing further: prefetching past it would keep their slots full and starve it.
+ * Reduces the credit in `openings` to what the next task permits. If that task cannot be prefetched, the
+ * workers that can run it get no more tasks. Prefetching past it would keep their slots full and starve it.
  */
 function creditLimiter(
   openings: readonly Opening[],

@@ -1,10 +1,13 @@
-// Tracks how full Redis is. Committed entries are applied even over maxmemory, because the entries that
-// free memory are behind them in the log. The limit is enforced before the log, on new submissions.
+// Tracks how full Redis is. Committed entries are applied even above maxmemory, because the entries that free
+// memory come later in the log. The limit is enforced on new submissions instead, before they enter the log.
 import type { RedisMemory } from "../redis/memory.js";
 import type { MeteredLog } from "./metered-log.js";
 
 const REFRESH_MS = 1_000;
-/** A burst of large tasks can fill Redis between two timed readings. */
+/**
+ * Also refresh after this many applied bytes, because a burst of large tasks can fill Redis between two timed
+ * readings.
+ */
 const REFRESH_AFTER_BYTES = 262_144;
 
 export interface MemoryReader {
@@ -33,8 +36,8 @@ export class MemoryMonitor {
   }
 
   /**
-   * Why there is no room for new tasks, counting the entries on their way to Redis; else undefined.
-   * A Redis that also serves as a cache is always at its limit, yet it has room.
+   * Why Redis has no capacity for new tasks, counting the entries that it has yet to apply. Undefined if it has
+   * capacity. A Redis that also serves as a cache is always at its limit, but it can evict keys.
    */
   get fullReason(): string | undefined {
     if (this.#latest === undefined || this.#latest.canEvict === true) return undefined;
@@ -67,7 +70,7 @@ export class MemoryMonitor {
     if (this.#isReading) return;
     this.#isReading = true;
     const { appliedBytes } = this.#log;
-    // During an outage, limits.unappliedBytes alone bounds submissions.
+    // During an outage, only limits.unappliedBytes restricts submissions.
     this.#latest = await this.#reader.memory().catch(() => undefined);
     this.#measuredBytes = appliedBytes;
     this.#isReading = false;

@@ -1,6 +1,6 @@
-// Only Redis knows whether an occurrence with a unique key created a task. The leader reads that and
-// logs it, so that the schedule table has it on every node. Until then the table lists the occurrence
-// as unresolved, which lets the next leader finish the job.
+// Records whether schedule occurrences with a unique key created a task. Only Redis knows that, so the leader
+// reads the result and writes it to the log, which updates the schedule table on every node. Until then the
+// table lists the occurrence as unresolved, so the next leader can resolve it.
 import type { Command } from "../../gen/mesh/v1/command.js";
 import { isUnserved } from "../redis/errors.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
@@ -18,13 +18,16 @@ export interface OccurrenceResolverParts {
     readonly lastIndex: number;
     command(kind: NonNullable<Command["kind"]>): Promise<number>;
   };
-  /** Waits until Redis has applied the log up to `index`; false if it is unavailable or too slow. */
+  /**
+   * Waits until Redis has applied the log up to `index`. Resolves with false if Redis is unavailable or too
+   * slow.
+   */
   readonly reached: (index: number) => Promise<boolean>;
 }
 
 export class OccurrenceResolver {
   readonly #parts: OccurrenceResolverParts;
-  /** Uncommitted resolutions by task id. The promises never reject. */
+  /** Uncommitted resolutions by task ID. The promises never reject. */
   readonly #inFlight = new Map<string, Promise<void>>();
 
   constructor(parts: OccurrenceResolverParts) {
@@ -62,7 +65,7 @@ export class OccurrenceResolver {
     }
   }
 
-  /** Waits until the occurrences that have been proposed are counted, unless Redis is unavailable. */
+  /** Waits until all proposed occurrences are resolved, unless Redis is unavailable. */
   async flush(): Promise<void> {
     const { proposer, reached } = this.#parts;
     const index = proposer.lastIndex;

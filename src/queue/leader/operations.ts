@@ -74,7 +74,10 @@ export class Operations {
     return this.#parts.now();
   }
 
-  /** Whether no earlier try has taken effect. @throws QueueError "invalid_field", "expired" */
+  /**
+   * Whether no earlier try has taken effect.
+   * @throws QueueError "invalid_field", "expired"
+   */
   isNew(operation: Operation | undefined): boolean {
     const nowMs = this.#parts.now();
     const { id, expiresAtMs } = validate(operation, nowMs);
@@ -83,7 +86,7 @@ export class Operations {
     return true;
   }
 
-  /** Runs one of the several commands of a call, as an operation of its own. */
+  /** Runs one command of a multi-command call as a separate operation. */
   runPart(kind: NonNullable<Command["kind"]>): Promise<OperationResult> {
     const expiresAtMs = this.#parts.now() + PART_LIFETIME_MS;
     return this.run({ id: randomUUID(), expiresAtMs, fingerprint: "" }, kind);

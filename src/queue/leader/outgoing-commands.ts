@@ -20,7 +20,7 @@ const MAX_ATTEMPT_ENDS = 2_000;
 const MAX_STEPS = 2_000;
 /** Client operations. */
 const MAX_OPERATIONS = 2_000;
-/** Occurrences of schedules. */
+/** Schedule occurrences. */
 const MAX_FIRES = 500;
 /** Other commands. Their producers limit their size. */
 const MAX_OTHERS = 16;
@@ -34,7 +34,7 @@ export interface Outgoing {
   readonly steps: readonly StepWrite[];
   readonly finishes: readonly Finish[];
   readonly releases: readonly Release[];
-  /** The occurrences of schedules whose tasks are among `submits`. */
+  /** The schedule occurrences whose tasks are among `submits`. */
   readonly fires: readonly FireScheduleCommand[];
   /** Client operations. */
   readonly operations: readonly OperateCommand[];
@@ -82,22 +82,22 @@ export class OutgoingCommands {
     return totalLength > MAX_WAITING_RESULT_LENGTH;
   }
 
-  /** Operations that wait for an entry. */
+  /** The number of operations waiting for an entry. */
   get operationCount(): number {
     return this.#operations.length;
   }
 
-  /** Occurrences that wait for an entry. */
+  /** The number of schedule occurrences waiting for an entry. */
   get fireCount(): number {
     return this.#fires.length;
   }
 
-  /** Resolves with the index of the entry by which all of them are committed. */
+  /** Resolves with the log index by which all of the tasks are committed. */
   submit(tasks: readonly TaskDefinition[]): Promise<number> {
     return this.#submissions.add(tasks);
   }
 
-  /** Resolves with the index of the entry by which all of them are committed. */
+  /** Resolves with the log index by which all of the steps are committed. */
   recordSteps(steps: readonly StepWrite[]): Promise<number> {
     return this.#steps.add(steps);
   }
@@ -176,7 +176,10 @@ export class OutgoingCommands {
     return takeWithin(this.#finishes, MAX_ATTEMPT_ENDS, finishLength);
   }
 
-  /** A change of a schedule waits for its occurrences, which would otherwise run uncounted or after a pause. */
+  /**
+   * An operation that changes a schedule waits for that schedule's buffered occurrences. Otherwise they would
+   * run uncounted or after a pause.
+   */
   #takeOperations(): Waiter<OperateCommand>[] {
     const blockedAt = this.#operations.findIndex(({ value }) => {
       const names = schedulesChangedBy(value);
@@ -278,7 +281,7 @@ function scheduleLength({ schedule }: PutScheduleCommand): number {
   return schedule.name.length + schedule.cron.length + taskLength(schedule.task);
 }
 
-/** Takes the oldest items within `maxCount` and MAX_TEXT, but at least one. */
+/** Takes the oldest items within `maxCount` and MAX_TEXT_LENGTH, but at least one. */
 function takeWithin<T>(queue: T[], maxCount: number, lengthOf: (item: T) => number): T[] {
   let taken = 0;
   let totalLength = 0;

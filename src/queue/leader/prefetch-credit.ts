@@ -11,19 +11,22 @@ import type { QueueGates } from "../controls/queue-gates.js";
 import type { PendingTask } from "../task/pending-task.js";
 import type { AttachedWorker } from "./worker-directory.js";
 
-/** Work to keep queued at a worker. Half of the limit, so that jitter rarely causes a return. */
+/**
+ * The amount of work to keep queued at a worker. It is half of the wait limit, so that jitter rarely causes a
+ * task to be handed back.
+ */
 const QUEUED_MS = PREFETCH_WAIT_MS / 2;
 /** A type that takes longer on average is not prefetched. */
 const MAX_RUN_MS = 40;
-/** A slower commit is a stall, which says nothing about the next round trip. */
+/** A slower commit is a stall, which does not predict the next round trip. */
 const MAX_COMMIT_MS = 200;
 const COMMIT_WEIGHT = 0.1;
-/** A worker is assumed to manage this multiple of its observed rate, so that its credit can grow. */
+/** A worker is assumed to sustain this multiple of its observed rate, so that its credit can grow. */
 const GROWTH = 1.5;
 /** Extra credit per recent completion, and its limit. Without it, a ramp-up takes a dozen round trips. */
 const RAMP_FACTOR = 8;
 const MAX_RAMP = 64;
-/** A task this close to its deadline could pass it while it waits. */
+/** A task this close to its deadline is not prefetched, because the deadline could pass while it waits. */
 const DEADLINE_MARGIN_MS = 2_000;
 const MAX_SUSPECTS = 20 * MAX_PREFETCH;
 
@@ -34,7 +37,10 @@ export interface PrefetchCreditParts {
   readonly now: () => number;
 }
 
-/** Decays exponentially over the horizon, so `count` approaches the completion rate times the horizon. */
+/**
+ * A worker's recent completions. `count` decays exponentially over the horizon, so it approaches the completion
+ * rate times the horizon.
+ */
 interface Completions {
   count: number;
   atMs: number;
@@ -43,7 +49,10 @@ interface Completions {
 export class PrefetchCredit {
   readonly #parts: PrefetchCreditParts;
   readonly #completions = new WeakMap<Candidate, Completions>();
-  /** Tasks that may have started on a lost worker. Their next attempt gets a real slot, so a loss counts. */
+  /**
+   * Prefetched tasks that may have started on a lost worker. Their next attempt gets a real slot, so that
+   * another loss is counted.
+   */
   readonly #suspects = new OldestFirstMap<string, true>();
   /** Moving mean of the time from proposing an assignment to its commit. */
   #commitMs = 0;
@@ -63,7 +72,10 @@ export class PrefetchCredit {
     return Math.min(earned, worker.hello.prefetch ?? 0, MAX_PREFETCH);
   }
 
-  /** How many more tasks of this type the worker could start in time. Zero if the type is long or new to it. */
+  /**
+   * How many more tasks of this type the worker could start in time. Zero if the type is slow or has too few
+   * samples on this worker.
+   */
   capacityFor(worker: Candidate, type: string, nowMs: number): number {
     const runMs = worker.pace.meanMs(type) ?? Infinity;
     if (runMs > MAX_RUN_MS) return 0;
@@ -76,7 +88,7 @@ export class PrefetchCredit {
     return Math.max(0, Math.ceil(perMs * (horizonMs + runMs)) - worker.running);
   }
 
-  /** Whether the task may wait at a worker at all. */
+  /** Whether the task may be prefetched at all. */
   allows({ id, queue, losses, lapses, deadlineAtMs }: PendingTask, nowMs: number): boolean {
     if (losses + lapses > 0 || this.#suspects.has(id)) return false;
     if (deadlineAtMs > 0 && deadlineAtMs < nowMs + DEADLINE_MARGIN_MS) return false;
@@ -87,12 +99,15 @@ export class PrefetchCredit {
     this.#decayed(worker, nowMs).count += 1;
   }
 
-  /** The worker returned a task, and has to earn its credit again. */
+  /** Resets the credit of a worker that handed back a task. */
   revoke(worker: Candidate): void {
     this.#completions.delete(worker);
   }
 
-  /** Call it when the release is proposed: the same entry may assign the task again. */
+  /**
+   * Excludes a task from prefetch. Call it when the release is proposed, because the same entry may assign the
+   * task again.
+   */
   suspect(taskId: string): void {
     this.#suspects.set(taskId, true);
     if (this.#suspects.size > MAX_SUSPECTS) this.#suspects.takeOldest();

@@ -19,7 +19,7 @@ export class PromotionClock {
     this.#onDue = onDue;
   }
 
-  /** A task is scheduled for this time. */
+  /** Records that a task is due at `runAtMs`. */
   expect(runAtMs: number): void {
     if (this.#nextMs !== undefined && this.#nextMs <= runAtMs) return;
     this.#nextMs = runAtMs;

@@ -53,9 +53,9 @@ export interface RedisProgressParts {
   readonly proposalTrigger: CoalescingTrigger;
   /** Receives each new outcome. */
   readonly onOutcome?: (outcome: ApplyOutcome) => void;
-  /** Redis has applied more entries. */
+  /** Called when Redis has applied more entries. */
   readonly onApplied?: () => void;
-  /** Something has begun to wait for Redis, so nothing may be deferred. */
+  /** Called when a caller starts waiting for Redis, so that no entry stays deferred. */
   readonly onAwaited?: () => void;
   readonly slackMs?: (() => number) | undefined;
   readonly logger: LeaderLogger;
@@ -76,7 +76,7 @@ export class RedisProgress implements RedisSyncEvents {
   readonly #waiters = new Set<Waiter>();
   #closed = false;
   #caughtUp: Promise<void> | undefined;
-  /** Ends the wait of `caughtUp` for the rest of the term. */
+  /** Resolves `caughtUp` for the rest of the term. */
   #endCatchUp = (): void => {
     this.#caughtUp = Promise.resolve();
   };
@@ -123,7 +123,7 @@ export class RedisProgress implements RedisSyncEvents {
     });
   }
 
-  /** Resolves when Redis is first read in this term or turns out to be unavailable, within two seconds. */
+  /** Resolves when Redis is first read in this term or is found to be unavailable, or after two seconds. */
   caughtUp(): Promise<void> {
     return (this.#caughtUp ??= new Promise((resolve) => {
       const timer = setTimeout(resolve, APPLY_TIMEOUT_MS);

@@ -14,7 +14,7 @@ import {
 import type { CommittedEntry } from "../state/committed-entry.js";
 import { DEFER_MS } from "../state/deferral.js";
 
-/** Entries read from the log at a time. */
+/** Maximum entries read from the log at a time. */
 const MAX_ENTRIES_PER_READ = 256;
 /** Delay before retrying Redis, unless it reconnects sooner. */
 const RETRY_AFTER_MS = 250;
@@ -75,7 +75,7 @@ export class RedisSync {
   #redisIndex: number | undefined;
   #stopped = false;
   #isReadRequested = false;
-  /** Entries from `index` on wait for the timer, or until something else wakes the loop. */
+  /** Entries from `index` onward are not applied until the timer fires or something else wakes the loop. */
   #deferred: { readonly index: number; readonly timer: NodeJS.Timeout } | undefined;
   #wake: (() => void) | undefined;
   #retry: (() => void) | undefined;
@@ -119,7 +119,7 @@ export class RedisSync {
     this.#wake?.();
   }
 
-  /** The newest entry may wait a moment, to share a call with those that follow. */
+  /** Briefly delays the newest entry, so that it can share a script call with the entries that follow. */
   defer(): void {
     this.#deferred ??= {
       index: this.#log.appliedIndex(),
@@ -188,14 +188,14 @@ export class RedisSync {
     } catch (error) {
       if (error instanceof RedisRefused && this.#snapshots !== undefined) {
         this.#detector.rejected(error, lastIndex);
-        // This error lists every denied command.
+        // The permission check throws an error that lists every denied command.
         if (error.code === "NOPERM") await this.#applier.prove();
       }
       throw error;
     }
   }
 
-  /** Restores a Redis that was wiped, is behind the start of the log, is partially updated or is suspect. */
+  /** Restores a Redis that was wiped, is behind the start of the log, is partially updated or has diverged. */
   async #restore(found: number): Promise<void> {
     if (this.#snapshots === undefined) {
       return this.#reportStuck(`Redis reflects entry ${found}, the log begins past it`);
@@ -315,7 +315,7 @@ export class DivergenceDetector {
   #divergence: string | undefined;
   /** Contradictions up to this index are ignored. If they survive a restore, they come from the log itself. */
   #lastContradictionIndex = 0;
-  /** Restores since Redis last got past the entry that required one. */
+  /** Restores since Redis last advanced past the entry that required one. */
   #restores = 0;
   #suspectThroughIndex = 0;
 

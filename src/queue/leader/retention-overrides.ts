@@ -1,5 +1,6 @@
-// The removal rules for tasks that have their own age limit, and for queues that limit their number of
-// finished tasks. Such a limit can be zero, so a task is removed only after Redis has shown its end for a while.
+// The removal rules for tasks that have their own age limit, and for queues that limit their number of finished
+// tasks. Such a limit can be zero, so a task is removed only after Redis has shown it as finished for a grace
+// period.
 import type { ExpireRule } from "../../gen/mesh/v1/command.js";
 import type { QueueControls } from "../../gen/mesh/v1/queue.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -9,13 +10,13 @@ import type { EndedTasks } from "../redis/reader.js";
 /** The time that a waiting client has to read a result. It exceeds the pauses between a client's reads. */
 export const READ_GRACE_MS = 2_000;
 
-/** The log index that Redis reflected at a time. */
+/** The log index that Redis had applied at a given time. */
 interface Sample {
   readonly atMs: number;
   readonly index: number;
 }
 
-/** The mesh's limits of count and size also apply to the tasks with their own age, as a separate group. */
+/** The mesh's count and size limits also apply to tasks with their own age limit, as a separate group. */
 type MeshLimits = (status: TaskStatus) => { readonly maxCount: number; readonly cutoffMs: number };
 
 export class RetentionOverrides {
@@ -24,16 +25,19 @@ export class RetentionOverrides {
   #samples: Sample[] = [];
   /** The newest sample from before the grace period. */
   #visible: Sample | undefined;
-  /** The oldest score of each set for which a rule was made since the last tick. */
+  /** For each set that got a rule since the last tick, its oldest score at that time. */
   readonly #tried = new Map<string, number>();
-  /** Whether the last review found tasks with their own age limit. */
+  /** Whether the last `review` found tasks with their own age limit. */
   hasOwnAges = false;
 
   constructor(queues: () => Iterable<QueueControls>) {
     this.#queues = queues;
   }
 
-  /** Call it about once per second. @param index 0 until Redis has been read in this term */
+  /**
+   * Samples Redis's applied index. Call it about once per second.
+   * @param index 0 until Redis has been read in this term
+   */
   tick(atMs: number, index: number): void {
     if (index > 0) this.#samples.push({ atMs, index });
     while ((this.#samples[0]?.atMs ?? Infinity) <= atMs - READ_GRACE_MS)
@@ -41,7 +45,7 @@ export class RetentionOverrides {
     this.#tried.clear();
   }
 
-  /** Redis was unavailable, so clients may not have read what it showed. */
+  /** Restarts the grace period after an outage, because clients may not have been able to read the results. */
   interrupted(): void {
     this.#samples = [];
     this.#visible = undefined;

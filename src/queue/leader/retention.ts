@@ -14,21 +14,23 @@ import { RetentionOverrides } from "./retention-overrides.js";
 
 /** Interval between checks. A task may outlive its limit by this much. */
 const CHECK_INTERVAL_MS = 1_000;
-/** Takes a few milliseconds of Redis time per entry. */
+/** An entry of this size takes a few milliseconds of Redis time. */
 const MAX_EXPIRED_PER_ENTRY = 1_000;
 /** Limits the load that measuring sizes puts on Redis: 10,000 tasks per second on average. */
 const TASKS_MEASURED_PER_MS = 10;
 
 /** The default size limit if Redis has no maxmemory. */
 const DEFAULT_MAX_BYTES = 1_073_741_824;
-/** Otherwise, the share of maxmemory that a status keeps once Redis has used a given share of it. */
+/** If maxmemory is set: the share of it that each status may retain once Redis has used a given share. */
 const PRESSURE_LEVELS = [
   { used: 0.95, kept: 0.05 },
   { used: 0.8, kept: 0.25 },
 ] as const;
 /** Clients need a chance to read the newest results, however full Redis is. */
 const MIN_DEFAULT_BYTES = 1_048_576;
-/** Under pressure, the event stream keeps this share of maxmemory, assuming full records of 128 ids. */
+/**
+ * Under memory pressure, the event stream retains this share of maxmemory, assuming full records of 128 IDs.
+ */
 const EVENTS_SHARE = 0.05;
 const EVENT_RECORD_BYTES = 4_096;
 const MIN_EVENT_RECORDS = 100;
@@ -65,7 +67,7 @@ export interface RetentionParts {
   /** The active mesh version. Default: the latest. */
   readonly version?: (() => number) | undefined;
   readonly proposer: Pick<EntryProposer, "expire">;
-  /** Default: no queue has a retention. */
+  /** Default: no queue has its own retention settings. */
   readonly queues?: { all(): Iterable<QueueControls> };
 }
 
@@ -148,7 +150,7 @@ export class Retention {
     if (last?.index === index && last.maxBytes === maxBytes) return 0;
     limit.cutoffMs = undefined;
     limit.measured = undefined;
-    // The common case: everything in Redis together is within the limit.
+    // Usually all of the data in Redis fits within the limit.
     if (this.#stopped || (memory.latest?.usedBytes ?? Infinity) <= maxBytes) return 0;
     const cutoff = await reader.reflecting(index, () =>
       reader.byteCutoff(status, maxBytes, { ownAge }),
@@ -216,7 +218,7 @@ export class Retention {
     const { hasExpiredKeys, eventRecords } = await reader.reclaimable(now());
     const fitting = Math.floor((EVENTS_SHARE * latest.maxBytes) / EVENT_RECORD_BYTES);
     const maxEventRecords = Math.max(MIN_EVENT_RECORDS, fitting);
-    // The slack keeps each new event from causing another log entry.
+    // Trim only above twice the limit, so that each new event does not cause another log entry.
     if (!hasExpiredKeys && eventRecords <= 2 * maxEventRecords) return undefined;
     return { keyLimit: MAX_EXPIRED_PER_ENTRY, maxEventRecords };
   }
@@ -227,7 +229,7 @@ export class Retention {
   }
 }
 
-/** The size limit of a status. Dead letters are unfinished work, so they have none by default. */
+/** The size limit for a status. Dead letters are unfinished work, so they have no limit by default. */
 export function byteLimit(
   status: TaskStatus,
   settings: RetentionSettings,

@@ -1,4 +1,4 @@
-// Ends running attempts on the leader, when their worker reports a result or is lost.
+// Ends running attempts when their worker reports a result or is lost.
 import type { TaskLog, TaskProgress, TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
@@ -122,9 +122,9 @@ export class RunningAttempts {
   }
 
   /**
-   * Handles a worker that gave up its lease and all its assignments up to `index`.
+   * Handles a worker that relinquished its lease and all its assignments up to `index`.
    *
-   * @param reports results that it had not been able to deliver
+   * @param reports results that the worker had not been able to deliver
    * @returns the number of tasks to be reassigned
    */
   revoked(nodeId: string, index: number, reports: readonly TaskReport[]): number {
@@ -146,7 +146,7 @@ export class RunningAttempts {
     return tasks;
   }
 
-  /** The lease that the worker asked for, but never more than a later leader would wait for. */
+  /** The lease that the worker requested, but never longer than a later leader would wait. */
   grantableLeaseMs(nodeId: string): number {
     const { table, workers } = this.#parts;
     const unrecordedMs = this.#unrecordedLeaseMs;
@@ -164,7 +164,9 @@ export class RunningAttempts {
     return (this.#parts.version?.() ?? SPOKEN_VERSION) >= LONG_LEASES_SINCE;
   }
 
-  /** The limit for an assignment that records none. Once no older node can lead, it is the long lease. */
+  /**
+   * The lease limit for an assignment that records no lease. Once no older node can lead, it is the long lease.
+   */
   get #unrecordedLeaseMs(): number {
     const { leaseMs, longLeaseMs } = this.#parts.settings;
     return this.#recordsLeases ? longLeaseMs : leaseMs;

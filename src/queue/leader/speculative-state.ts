@@ -58,7 +58,7 @@ export class SpeculativeState {
     this.#parts = parts;
   }
 
-  /** Operations that Redis does not reflect yet. */
+  /** The number of proposed operations that Redis has not applied yet. */
   get operationsUnderWay(): number {
     return this.#operating.size;
   }
@@ -129,7 +129,7 @@ export class SpeculativeState {
     return this.#end(endedByReport(this.#parts.table, release));
   }
 
-  /** Adds what Redis needs to know about a task's queue and parent in the next entry. */
+  /** Returns the task with the details about its queue and parent that Redis needs to apply the next entry. */
   placed(submitted: TaskDefinition): TaskDefinition {
     const task = withQueueRetention(submitted, this.#parts.gates.retentionOf(submitted.queue));
     if (task.joinsParent !== true) return task;
@@ -297,7 +297,7 @@ export class SpeculativeState {
     pending.remove(id);
   }
 
-  /** Skips a task whose deadline has been lifted in the meantime. */
+  /** Ends an overdue task, unless its deadline was removed in the meantime. */
   #applyOverdue(id: string, index: number, atMs: number): void {
     const deadlineAtMs = this.#deadlineOf(id);
     if (deadlineAtMs !== undefined && !isOverdue({ deadlineAtMs }, atMs)) return;

@@ -1,6 +1,6 @@
-// Commits steps and events. Only Redis knows a task's earlier steps, so in general a write is
-// acknowledged when Redis has applied its entry and returned a verdict. If the leader has seen every
-// step of a task, it knows that the limits hold and acknowledges at the commit.
+// Commits steps and events. Only Redis knows a task's earlier steps, so a write is normally acknowledged when
+// Redis has applied its entry and returned a verdict. If the leader has seen every step of a task, it can check
+// the limits itself and acknowledges at the commit.
 import { attemptEnded, QueueError } from "../../contract/errors.js";
 import {
   ITEM_CREDIT_BYTES,
@@ -31,7 +31,7 @@ import type { LeaderParts } from "./leader-parts.js";
 import { stepLength } from "./outgoing-commands.js";
 import type { RedisProgress } from "./redis-progress.js";
 
-/** An upper limit on what encryption makes of a value: base64, and a header. */
+/** An upper bound on the size of an encrypted value: base64 expansion plus a header. */
 const ENCRYPTION_GROWTH = 2;
 const ENCRYPTION_HEADER_BYTES = 512;
 const RETRY = { retryAfterMs: 200 };
@@ -63,7 +63,7 @@ export interface StepRecorderParts extends Pick<
   readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;
 }
 
-/** An upper limit on what an attempt has stored. */
+/** An upper bound on what an attempt has stored. */
 interface Usage {
   steps: number;
   bytes: number;
@@ -86,7 +86,7 @@ export class StepRecorder {
   /**
    * Returns, for each step, why it was rejected or undefined if it is durable.
    * @param timeoutMs how long the call may wait before it starts
-   * @throws QueueError if the whole call failed. Sending it again is safe.
+   * @throws QueueError if the whole call failed. It is safe to resend.
    */
   async record(
     { steps, queues, sender }: RecordStepsRequest,
@@ -151,7 +151,7 @@ export class StepRecorder {
     }
   }
 
-  /** Commits the wake events of suspended runs on the leader's own behalf. */
+  /** Commits wake events for suspended runs. The leader generates these itself. */
   wake(runs: readonly Pick<StepWrite, "taskId" | "fence">[]): Promise<number> {
     const events = runs.map(({ taskId, fence }) => this.#eventOf(taskId, wakeEventOf(fence), ""));
     return this.#parts.proposer.recordSteps(events);
@@ -163,7 +163,7 @@ export class StepRecorder {
 
   handleOutcome({ index, stepVerdicts }: ApplyOutcome): void {
     this.#proposed.get(index)?.forEach((step, at) => this.#verdicts.set(step, stepVerdicts?.[at]));
-    // Outcomes arrive in log order. One that was skipped is lost.
+    // Outcomes arrive in log order, so an earlier entry without one will never get it.
     for (const earlier of this.#proposed.keys()) {
       if (earlier > index) break;
       this.#proposed.delete(earlier);
@@ -192,7 +192,7 @@ export class StepRecorder {
     if ((version?.() ?? SPOKEN_VERSION) < STEPS_SINCE) {
       throw new QueueError("not_upgraded", STEPS_NOT_SUPPORTED, RETRY);
     }
-    // No verdict would come, and every resend would add to the log.
+    // Without Redis no verdict would arrive, and every resend would add to the log.
     if (progress.state.kind !== "in-sync") {
       throw new QueueError(
         "redis_unavailable",
@@ -227,7 +227,7 @@ export class StepRecorder {
     // An attempt that is still running was running when its step was applied.
     const isStored =
       isWithinLimits && steps.every(({ taskId, fence }) => table.get(taskId)?.fence === fence);
-    // Only Redis can tell a new step from a repeated one, which `onStep` must not see.
+    // Only Redis can distinguish a new step from a repeated one, which must not reach `onStep`.
     if (!isStored || onStep !== undefined) await progress.reached(lastIndex);
     else for (const step of steps) this.#verdicts.set(step, "stored");
   }

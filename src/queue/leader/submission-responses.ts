@@ -112,7 +112,7 @@ export class SubmissionResponses {
     const { definitions } = this.#parts;
     const stored = await this.#readAfterCatchUp(existing);
     // A task's record is written before its key and removed only after it finishes, so a missing record means
-    // that it is gone.
+    // that the task was removed.
     if (stored === undefined && (existing.isStored || definitions.hasEnded(existing.id))) {
       throw new QueueError(
         "gone",
@@ -135,7 +135,9 @@ export class SubmissionResponses {
     return openedTask(taskFromLog(definition, table.get(definition.id), now()), seals);
   }
 
-  /** Reads a task from Redis. A task that finished in the log counts as gone only once Redis has caught up. */
+  /**
+   * Reads a task from Redis. A task that finished in the log counts as removed only once Redis has caught up.
+   */
   async #readAfterCatchUp({ id, isStored }: Pick<ExistingTask, "id" | "isStored">) {
     const { definitions, progress, committedLog } = this.#parts;
     const stored = await this.#read(id);

@@ -119,12 +119,13 @@ export class Submissions {
       const isPartial = slices.length > 1 && call.acceptedIds.size > 0 && proposer.isClosed;
       throw isPartial ? leadershipLost() : error;
     }
-    // Every client resends a failed call, whole and in order. None resends a rejected item.
+    // Fail the whole call, because clients resend a failed call in full and in order, but never resend a
+    // rejected item.
     if (proposer.isClosed && results.some(isInterrupted)) throw leadershipLost();
     return results;
   }
 
-  /** Submits a task that the leader has defined itself, from a schedule's template. */
+  /** Submits a task that the leader defined from a schedule's template. */
   async submitDefined(definition: TaskDefinition): Promise<SubmitTaskResult> {
     this.#parts.admission.admitSubmission();
     const request = { items: [], resend: false };
@@ -227,7 +228,7 @@ export class Submissions {
     const { defaults, types, recoveredIndex = 0 } = this.#parts;
     const id = submitted.id === "" ? ulid(nowMs) : submitted.id;
     const definition = defineTask(submitted, id, nowMs, defaults);
-    // Such a child could be based on steps, or belong to a parent, that the recovery has discarded.
+    // A child from before a recovery could depend on steps, or belong to a parent, that the recovery discarded.
     const { parentFence = Infinity } = submitted;
     if (parentFence <= recoveredIndex) throw attemptEnded(definition.parent, parentFence);
     if (
@@ -306,14 +307,18 @@ export class Submissions {
     }
   }
 
-  /** The task that the submission at `index` has become, read in Redis after it was applied. */
+  /**
+   * Reads from Redis the ID of the task that the submission at `index` resolved to. Redis must have applied
+   * that entry.
+   */
   async #readResolvedId(task: TaskDefinition, index: number): Promise<string> {
     const { id, adoptsDuplicate, debounce } = task;
     const uniqueKey = uniqueKeyOf(task);
     const { reader } = this.#parts;
     const stored = await reader.reflecting(index, () => reader.existing([id]));
     if (stored.has(id)) return id;
-    // The current holder may not be the task that was adopted or merged into. A resend reports the right one.
+    // The key's current owner may not be the task that was adopted or merged into. A resend reports the right
+    // one.
     if (adoptsDuplicate === true || debounce !== undefined) throw outcomeUnknown();
     const holders = await reader.reflecting(index, () => reader.holders([uniqueKey]));
     const holder = holders.get(uniqueKey);
@@ -355,7 +360,7 @@ function leadershipLost(): QueueError {
   return new QueueError("outcome_unknown", "leadership was lost during the call");
 }
 
-/** Whether the end of the term can have caused this result. */
+/** Whether the end of the term could have caused this result. */
 function isInterrupted({ outcome }: SubmitTaskResult): boolean {
   return outcome?.$case === "refused" && INTERRUPTIONS.has(outcome.value.code);
 }

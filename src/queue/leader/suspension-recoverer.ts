@@ -1,6 +1,6 @@
-// Wakes the tasks that a worker suspended shortly before it went away. Their runs may have been waiting
-// for a native timer or for I/O, which only a replay starts again. The wake event is in the log, so a
-// later leader does not repeat it.
+// Wakes the tasks that a worker suspended shortly before it exited. Their runs may have been waiting for a
+// native timer or for I/O, which only a replay restarts. The wake event is in the log, so a later leader does
+// not repeat it.
 import { STEP_LIMITS } from "../../contract/input/request-limits.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
 import {
@@ -19,7 +19,7 @@ export interface SuspensionRecovererParts {
   readonly workers: Pick<WorkerDirectory, "get">;
   /** Commits the wake events. */
   readonly wake: (suspensions: readonly ResumableSuspension[]) => Promise<unknown>;
-  /** The time of the last entry before this term: workers are not known to have lived any longer. */
+  /** The time of the last entry before this term. Workers are not known to have been alive after it. */
   readonly previousTermEndMs: number;
   readonly now: () => number;
   readonly slackMs?: (() => number) | undefined;
@@ -28,9 +28,9 @@ export interface SuspensionRecovererParts {
 interface Liveness {
   /** When the process was last known to be alive. */
   aliveAtMs: number;
-  /** When this leader first missed it. */
+  /** When this leader first found the process missing. */
   missedAtMs: number | undefined;
-  /** It is gone, and none of its suspensions was provisional then. */
+  /** Whether the process has exited and none of its provisional suspensions is left to wake. */
   isRecovered: boolean;
 }
 
@@ -61,12 +61,12 @@ export class SuspensionRecoverer {
     }
     if (due.length === 0) return;
     this.#isWaking = true;
-    // After a failure they are still listed, for the next sweep or the next leader.
+    // If the commit fails, the suspensions stay listed for the next sweep or the next leader.
     const done = (): void => void (this.#isWaking = false);
     wake(due).then(done, done);
   }
 
-  /** A suspension may be committed after its process has gone. */
+  /** Rechecks the process of each new suspension, which may commit after that process has exited. */
   committed(changes: readonly QueueChange[]): void {
     for (const change of changes) {
       if (change.kind !== "released") continue;
@@ -78,7 +78,7 @@ export class SuspensionRecoverer {
   #livenessOf(process: WorkerProcess): Liveness {
     let liveness = this.#liveness.get(process);
     if (liveness === undefined) {
-      // The previous leader may have missed it just before its term ended.
+      // The process may have disappeared just before the previous leader's term ended.
       const aliveAtMs = this.#parts.previousTermEndMs - REATTACH_MS;
       liveness = { aliveAtMs, missedAtMs: undefined, isRecovered: false };
       this.#liveness.set(process, liveness);

@@ -49,7 +49,7 @@ interface Recall {
 
 export class TaskRecall {
   readonly #parts: TaskRecallParts;
-  /** Each lasts no longer than a permit. */
+  /** Recalls in progress. Each lasts no longer than a permit. */
   readonly #open = new Set<Recall>();
   /** Covers whatever an earlier leader was recalling. */
   readonly #inherited: Recall;
@@ -71,17 +71,20 @@ export class TaskRecall {
     this.#open.add(this.#inherited);
   }
 
-  /** Sent with every lease. */
+  /** The current recall index, which is sent with every lease. */
   get index(): number {
     return this.#index;
   }
 
-  /** Sets the one listener that announces a recall to a worker ahead of its next keepalive. */
+  /** Sets the only listener, which notifies a worker of a recall before its next keepalive. */
   onBegin(listener: (workerId: string) => void): void {
     this.#onBegin = listener;
   }
 
-  /** Grants the permit that a keepalive asks for. Returns its length; undefined if it covers only prefetched tasks. */
+  /**
+   * Grants the permit that a keepalive requests, and returns its duration. Undefined if only prefetched tasks
+   * need a permit.
+   */
   grant(workerId: string, request: PermitRequest | undefined): number | undefined {
     const { workers, coversAllTasks, monotonicMs } = this.#parts;
     const worker = workers.get(workerId);
@@ -95,7 +98,7 @@ export class TaskRecall {
     return permitMs;
   }
 
-  /** The part of a lease grant that says which tasks may start. */
+  /** The part of a lease grant that specifies which tasks may start. */
   terms(
     workerId: string,
     permitMs: number | undefined,
@@ -113,7 +116,10 @@ export class TaskRecall {
     return { recallIndex, permit: { permitMs, keptTaskIds } };
   }
 
-  /** Call it after a change to the queue has committed. @throws QueueError "outcome_unknown" */
+  /**
+   * Recalls the affected tasks after a change to the queue has committed, and waits for the recall.
+   * @throws QueueError "outcome_unknown"
+   */
   async ofQueue(queue: string): Promise<void> {
     const { table, queues, gates } = this.#parts;
     const isPaused = queues.isPaused(queue);
@@ -125,7 +131,10 @@ export class TaskRecall {
     if (tasks.length > 0) await this.#wait(this.#begin(tasks));
   }
 
-  /** Call it after the entry at `index` has cancelled the tasks. @throws QueueError "outcome_unknown" */
+  /**
+   * Waits for the recall of tasks that the entry at `index` has cancelled.
+   * @throws QueueError "outcome_unknown"
+   */
   async ofCancelled(taskIds: readonly string[], index: number): Promise<void> {
     const affects = (recall: Recall): boolean =>
       recall === this.#inherited
@@ -165,7 +174,7 @@ export class TaskRecall {
     for (const { waiters } of this.#open) for (const { reject } of waiters) reject(interrupted());
   }
 
-  /** A worker that has not asked this leader for a lease may hold a permit from the previous one. */
+  /** A worker that has not requested a lease from this leader may hold a permit from the previous one. */
   #needsPermit(running: RunningTask): boolean {
     const { workers, coversAllTasks } = this.#parts;
     return isPrefetched(running) || (workers.get(running.nodeId)?.needsPermit ?? coversAllTasks());
@@ -173,7 +182,7 @@ export class TaskRecall {
 
   #begin(tasks: readonly RunningTask[]): Recall {
     const { workers, appliedIndex, monotonicMs } = this.#parts;
-    // Above every earlier index, because a worker reads the kept tasks once for each.
+    // The index must exceed every earlier one, because a worker reads the kept tasks only once per index.
     this.#index = Math.max(this.#index, appliedIndex());
     const unconfirmed = new Set(tasks.map(({ nodeId }) => nodeId));
     let expiresAtMs = Math.max(this.#inherited.expiresAtMs, monotonicMs() + PERMIT_EXPIRY_MS);

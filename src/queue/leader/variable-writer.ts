@@ -12,7 +12,7 @@ import type { EntryProposer } from "./entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
 import type { RedisProgress } from "./redis-progress.js";
 
-/** Limits of one command. The first write is always taken. */
+/** Limits per command. The first write is always accepted, whatever its size. */
 const MAX_WRITES = 1_000;
 const MAX_ITEMS = 2_000;
 const MAX_BYTES = 512 * 1_024;
@@ -39,7 +39,7 @@ export class VariableWriter {
   #count = 0;
   /** By the ID of each write in flight. */
   readonly #outcomes = new Map<string, VariableOutcome | undefined>();
-  /** The batch that has not been proposed yet, if it has room. */
+  /** The batch that has not been proposed yet and still accepts writes. */
   #open: Batch | undefined;
   #lastCommitted: Promise<unknown> = Promise.resolve();
 
@@ -47,7 +47,10 @@ export class VariableWriter {
     this.#parts = parts;
   }
 
-  /** Returns the outcome, and the log index of the write. @throws QueueError */
+  /**
+   * Returns the write's outcome and its log index.
+   * @throws QueueError
+   */
   async write(queue: string, write: VariableWrite): Promise<[VariableOutcome, number]> {
     const { flowControl, progress, admission } = this.#parts;
     checkWrite(write);
@@ -55,7 +58,8 @@ export class VariableWriter {
       const message = "variables cannot be written until Redis is available";
       throw new QueueError("redis_unavailable", message, RETRY);
     }
-    // As with steps, running tasks may need them to finish, so they are accepted while Redis is full.
+    // Running tasks may need variables to finish, so these writes are accepted while Redis is full, as steps
+    // are.
     admission.admitSteps();
     const bytes = ITEM_CREDIT_BYTES + bytesOf(write);
     const release = await flowControl.enqueue({}, [bytes])[0];

@@ -13,7 +13,7 @@ export interface WorkerSources {
   readonly nowMs: number;
 }
 
-/** What is wrong with the worker of a running task, if anything. */
+/** Describes any problem with the worker of a running task. */
 export function ownerReasons(id: string, type: string, sources: WorkerSources): Reason[] {
   const remainingMs = sources.attempts.releaseInMs(id, sources.nowMs);
   if (remainingMs !== undefined) {

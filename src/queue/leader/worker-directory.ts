@@ -23,32 +23,34 @@ const OVERDUE_MS = 1_000;
 
 /** For attempts shorter than this, a node's throughput depends mainly on how fast its slots are refilled. */
 const SHORT_ATTEMPT_MS = 50;
-/** The share of its slots that a node keeps, however far ahead of the others it is. */
+/** The share of its slots that a node keeps, however many more tasks it has received than the others. */
 const MIN_SLOT_SHARE = 0.5;
 /** Weight of the newest attempt in a node's mean duration. */
 const DURATION_WEIGHT = 0.05;
 /** Decay factor applied to recent assignments on each `review`. */
 const DECAY = 0.95;
 
-/** Who gets a response when probing a node: this leader, only other nodes, or nobody. */
+/** Who can reach a node with a probe: this leader, only other nodes, or nobody. */
 export type Reachability = "direct" | "through-peers" | "none";
 
 export interface AttachedWorker extends Candidate {
   hello: WorkerHello;
   isFallbackFor?: Candidate["isFallbackFor"];
   connected: boolean;
-  /** Whether it has been granted a lease since it attached. It would return any task assigned before that. */
+  /**
+   * Whether it has been granted a lease since it attached. It would hand back any task assigned before that.
+   */
   leased: boolean;
   /** Its keepalives are late, so it gets no new tasks. */
   overdue: boolean;
-  /** It is overdue for longer than the short lease, and is shown as lost. It may still own tasks. */
+  /** It has been overdue for longer than the short lease, and is shown as lost. It may still own tasks. */
   silent: boolean;
   /** It became silent while its stream was open: frozen or partitioned, not crashed. */
   stalled: boolean;
   /** Length of its latest lease. */
   leaseMs: number;
   reachability: Reachability;
-  /** Leader's monotonic clock when it last granted a lease, or attached. */
+  /** The leader's monotonic time at the latest lease grant or attach. */
   lastGrantMs: number;
   /** Whether it starts every task under a permit. Undefined before its first lease in this term. */
   needsPermit?: boolean;
@@ -56,7 +58,7 @@ export interface AttachedWorker extends Candidate {
   permitExpiresAtMs?: number;
   running: number;
   draining: boolean;
-  /** Assignments of about the last two seconds. */
+  /** The number of assignments in about the last two seconds. */
   recentAssignments: number;
   /** Moving mean of how long attempts took. */
   meanAttemptMs: number;
@@ -138,7 +140,10 @@ export class WorkerDirectory {
     return worker;
   }
 
-  /** A fallback handler does not get the nodes' example types. To take one over, a worker must name it. */
+  /**
+   * A fallback handler does not receive the nodes' example types. To take one over, a worker must declare it by
+   * name.
+   */
   #fallbackOf({ fallback }: WorkerHello): Candidate["isFallbackFor"] {
     if (fallback === undefined) return undefined;
     const except = new Set(fallback.except);
@@ -180,7 +185,7 @@ export class WorkerDirectory {
     if (worker !== undefined) worker.reachability = reachability;
   }
 
-  /** The worker gave up its lease, so it gets no tasks until it has a new one. */
+  /** Records that the worker relinquished its lease. It gets no tasks until it has a new one. */
   revoked(id: string): void {
     const worker = this.#workers.get(id);
     if (worker !== undefined) worker.leased = false;
@@ -224,7 +229,9 @@ export class WorkerDirectory {
     return worker.leased ? "active" : "joining";
   }
 
-  /** The nodes that take work now, each with the slots that it may fill, plus its prefetch credit if given. */
+  /**
+   * The nodes that accept work now, each with the slots that it may fill, plus its prefetch credit if given.
+   */
   openings(
     policy: Pick<BalancerPolicy, "shareOf">,
     creditOf?: (worker: AttachedWorker) => number,
@@ -262,7 +269,7 @@ export class WorkerDirectory {
     return draining || this.#drains.holds(id, hello.startedAtMs);
   }
 
-  /** Whether the worker is known to be shutting down, to this leader or from the log. */
+  /** Whether the worker is shutting down, according to this leader or to the log. */
   isLeaving(id: string): boolean {
     const worker = this.#workers.get(id);
     if (worker !== undefined) return this.isDraining(worker);
@@ -275,7 +282,8 @@ export class WorkerDirectory {
     let recent = 0;
     let shares = 0;
     for (const worker of this.#workers.values()) {
-      // A worker that gets nothing serves other types. Holding slots back for it would only waste them.
+      // A worker without recent assignments serves other types. Holding slots back for it would only waste
+      // them.
       if (!worker.connected || worker.recentAssignments < 1) continue;
       recent += worker.recentAssignments;
       shares += policy.shareOf(worker) ?? 0;
@@ -335,7 +343,7 @@ export class WorkerDirectory {
     return false;
   }
 
-  /** Every type that a live node handles, by name. */
+  /** The sorted names of all types that a live node handles. */
   types(): readonly string[] {
     const connected = [...this.#workers.values()].filter((worker) => worker.connected);
     return [...new Set(connected.flatMap(({ hello }) => hello.types))].sort();
@@ -356,19 +364,22 @@ export class WorkerDirectory {
     return this.lostInMs(id, nowMs, leaseMs) < 0;
   }
 
-  /** Time until `isLost`; negative from then on. */
+  /** Time until `isLost` becomes true. Negative after that. */
   lostInMs(id: string, nowMs: number, leaseMs: number): number {
     return leaseMs * (1 + LEASE_MARGIN) - this.silentForMs(id, nowMs);
   }
 
-  /** Time since any leader can have granted the worker a lease; negative while an earlier one still can. */
+  /**
+   * Time since the last moment at which any leader could have granted the worker a lease. Negative while an
+   * earlier leader still could.
+   */
   silentForMs(id: string, nowMs: number): number {
     return nowMs - (this.#workers.get(id)?.lastGrantMs ?? this.#termStartMs + this.#handoverMs);
   }
 
   /**
    * Classifies a lost worker. The OS closes the connections of a process that exits, so an open connection
-   * means that the process is alive. A worker that never attached in this term counts as gone.
+   * means that the process is alive. A worker that never attached in this term is assumed to have exited.
    */
   lossOf(id: string): Loss {
     const worker = this.#workers.get(id);
@@ -377,13 +388,13 @@ export class WorkerDirectory {
 }
 
 /**
- * How many tasks the node recently got beyond its share, or 0 if its attempts are long. With short attempts,
- * the node nearest to the leader would run far more than the others, because its slots refill soonest. Each
- * task of its lead therefore holds back one slot.
+ * How many tasks the node recently received beyond its share, or 0 if its attempts are long. With short
+ * attempts, the node nearest to the leader would run far more than the others, because its slots refill
+ * soonest. Each excess task therefore holds back one slot.
  */
 function leadOf(worker: AttachedWorker, share: number | undefined, recentPerShare: number): number {
   if (share === undefined || worker.meanAttemptMs >= SHORT_ATTEMPT_MS) return 0;
-  // It finished nothing for a whole review period, so its current attempts are not short.
+  // The node finished nothing for a whole statistics interval, so its current attempts are not short.
   if (worker.reviewsSinceReport > 1) return 0;
   return Math.max(0, worker.recentAssignments - share * recentPerShare);
 }

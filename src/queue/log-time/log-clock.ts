@@ -1,8 +1,8 @@
 // Log time is the clock that timestamps entries and against which all dates are compared. It advances from the
-// last timestamp at the monotonic clock's rate, and slews toward real time. It never goes back or stops, and it
-// steps forward only when RealTime accepts a jump.
+// last timestamp at the monotonic clock's rate, and slews toward real time. It never moves backward or stops,
+// and it steps forward only when RealTime accepts a jump.
 //
-// A follower counts on from the latest timestamp that it has applied, so it can take over immediately.
+// A follower extrapolates from the latest timestamp that it has applied, so it can take over immediately.
 import type { Clocks } from "./clocks.js";
 import {
   type ClockSample,
@@ -44,7 +44,7 @@ export interface LogTimeState {
   readonly nowMs: number;
   /** How far log time is ahead of the accepted real time. Negative if it is behind. */
   readonly aheadMs: number;
-  /** Jumps that were not accepted immediately, since the process started. */
+  /** The number of jumps that were not accepted immediately, since the process started. */
   readonly refusedJumps: number;
   readonly rejectedJump: RejectedJump | undefined;
   /** How far ahead each outlier clock is, by node. */
@@ -69,7 +69,7 @@ export class LogClock {
   /** Created when this process first becomes the leader. */
   #realTime: RealTime | undefined;
   #refusedJumps = 0;
-  /** Bounded by the voters. */
+  /** Outlier clocks by node. Bounded by the number of voters. */
   #astray: ReadonlyMap<string, number> = new Map();
 
   constructor(parts: LogClockParts) {
@@ -230,7 +230,7 @@ const UNITS: readonly (readonly [name: string, ms: number])[] = [
   ["minutes", 60_000],
 ];
 
-/** Empty if there are no problems. */
+/** Describes the current clock problems. Empty if there are none. */
 export function logTimeReasons({ aheadMs, rejectedJump, astray }: LogTimeState): string[] {
   const reasons: string[] = [];
   if (rejectedJump !== undefined) {
@@ -253,7 +253,7 @@ export function logTimeReasons({ aheadMs, rejectedJump, astray }: LogTimeState):
   return reasons;
 }
 
-/** Such as "400 days", "3 minutes", "59 seconds". */
+/** Formats a duration, such as "400 days", "3 minutes" or "59 seconds". */
 export function duration(ms: number): string {
   const whole = Math.abs(ms);
   // Use a unit only from two upward, because "90 seconds" is more precise than "1 minute".

@@ -17,7 +17,7 @@ export interface ClockView {
   readonly ownMs: number;
   /** Undefined until a majority of the clocks is known. */
   readonly majority: MiddleOffsets | undefined;
-  /** There is no other voter. */
+  /** Whether this node is the only voter. */
   readonly isAlone: boolean;
 }
 
@@ -38,7 +38,7 @@ export type RealTimeChange =
 
 export class RealTime {
   #offsetMs: number;
-  /** Whether a majority has been heard from. The first such reading is accepted without delay. */
+  /** Whether a majority of the clocks has been sampled. The first such reading is accepted without delay. */
   #isConfirmed = false;
   #pending: { readonly offsetMs: number; readonly sinceMs: number } | undefined;
   #jump: RejectedJump | undefined;
@@ -114,7 +114,7 @@ interface Measured {
 }
 
 export class PeerClocks {
-  /** Bounded by the peers heard from within FRESH_MS. */
+  /** Bounded by the number of peers sampled within `FRESH_MS`. */
   readonly #measured = new Map<string, Measured>();
 
   /** @param nowMs the monotonic time at which the sample arrived */

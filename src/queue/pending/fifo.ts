@@ -1,4 +1,5 @@
-// Pending tasks in sequence order. Both ends are cheap, and a returned task regains its original position.
+// Pending tasks in sequence order. Operations at both ends are cheap, and a task that is handed back regains
+// its original position.
 import type { PendingTask } from "../task/pending-task.js";
 
 /** Consumed slots are removed once there are this many and they make up half of the array. */
@@ -63,7 +64,7 @@ export class Fifo {
     return true;
   }
 
-  /** First position from the head on whose sequence is at least `sequence`. */
+  /** The first position, from the head onward, whose sequence is at least `sequence`. */
   #lowerBound(sequence: number): number {
     let low = this.#head;
     let high = this.#items.length;

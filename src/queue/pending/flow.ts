@@ -10,7 +10,7 @@ export class Flow {
   readonly tasks = new Fifo();
   /** "ready": in the round robin. "blocked": at a per-key limit. "closed": no longer in its line. */
   state: "empty" | "ready" | "blocked" | "closed" = "empty";
-  /** The newest entry that made one of its tasks pending. */
+  /** Index of the newest entry that made one of its tasks pending. */
   newestIndex = 0;
   /** The Redis index at which a read found no further tasks. */
   exhaustedIndex = -1;

@@ -9,7 +9,7 @@ import { pendingFromRedis, type PendingTask } from "../task/pending-task.js";
 import { COMPLETE, Flow } from "./flow.js";
 import type { RoundRobin, TicketCounter } from "./round-robin.js";
 
-/** A line holds one active key for this many tasks of its capacity. */
+/** A line may hold one active key for every this many tasks of its capacity. */
 const TASKS_PER_KEY = 5;
 const MIN_KEYS = 4;
 const MIN_FLOW_CAPACITY = 2;
@@ -36,7 +36,7 @@ export class LineCache {
   readonly lowFlows = new Set<Flow>();
   /** Evicted tasks that Redis does not have yet, with the index of their entry. */
   readonly #unapplied = new Map<string, { readonly task: PendingTask; readonly index: number }>();
-  /** The newest entry with a task that did not fit into `#unapplied`; 0 once Redis has it. */
+  /** Index of the newest entry with a task that did not fit into `#unapplied`. 0 once Redis has applied it. */
   #overflowIndex = 0;
 
   constructor(queue: string, context: LineContext, roundRobin: RoundRobin) {
@@ -45,7 +45,7 @@ export class LineCache {
     this.#roundRobin = roundRobin;
   }
 
-  /** By key. */
+  /** The flows in memory, by key. */
   get flows(): ReadonlyMap<string, Flow> {
     return this.#flows;
   }
@@ -170,7 +170,10 @@ export class LineCache {
     }
   }
 
-  /** Evicts a task that Redis has from `index` on. Returns whether it is buffered until then. */
+  /**
+   * Evicts a task that is in Redis once the entry at `index` is applied. Returns whether it is buffered until
+   * then.
+   */
   evict(task: PendingTask, index: number): boolean {
     if (index > this.#context.redisIndex) {
       if (this.#unapplied.size < this.capacity) {

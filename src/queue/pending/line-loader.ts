@@ -5,15 +5,18 @@ import { type FlowQuery, type LinePage, type LineQuery, NO_KEY } from "../task/b
 import { type Flow, UNREAD } from "./flow.js";
 import type { LineCache, LineContext } from "./line-cache.js";
 
-/** Tasks worth reading for one flow, even if other flows then wait for the next read. */
+/** Minimum tasks to read for one flow, even if other flows must then wait for the next read. */
 const MIN_FLOW_READ = 16;
-/** The pause after a scan for each item that it could not use. Limits Redis time spent on such items. */
+/** The pause after a scan, per item that it could not use. This limits the Redis time spent on such items. */
 export const PAUSE_PER_SKIP_MS = 0.05;
 
 /** One pass over the line's keys in Redis, in key order. */
 interface Scan {
   afterKey: string;
-  /** Later tasks wait for the next scan. Otherwise a stream of ascending keys would never let this one end. */
+  /**
+   * Later tasks wait for the next scan. Otherwise a stream of ascending keys would keep this scan from
+   * finishing.
+   */
   readonly beforeSequence: number;
   runnableKeys: number;
   blockedKeys: number;
@@ -28,7 +31,7 @@ export class LineLoader {
   /** When an evicted key may next be runnable. */
   #scanDueMs = Infinity;
   #scanPausedUntilMs = 0;
-  /** The newest entry with a task of an evicted key; 0 once Redis has it. */
+  /** Index of the newest entry with a task of an evicted key. 0 once Redis has applied it. */
   #evictedIndex = 0;
   /**
    * More keys are runnable than fit in memory. Each is evicted after its turn, and scans provide the round
@@ -47,7 +50,10 @@ export class LineLoader {
     return this.#scan !== undefined || this.#scanDueMs < Infinity || this.#evictedIndex > 0;
   }
 
-  /** Schedules a scan for an evicted key that Redis has from `index` on, and that may run at `dueMs`. */
+  /**
+   * Schedules a scan for an evicted key. Its tasks are in Redis once the entry at `index` is applied, and may
+   * run at `dueMs`.
+   */
   keyEvicted(index: number, dueMs = 0): void {
     this.#scanDueMs = Math.min(this.#scanDueMs, dueMs);
     if (index > this.#context.redisIndex) this.#evictedIndex = Math.max(this.#evictedIndex, index);
@@ -57,13 +63,13 @@ export class LineLoader {
     this.#scanDueMs = 0;
   }
 
-  /** The per-key limits have changed, so any evicted key may be runnable now. */
+  /** Scans again after a change to the per-key limits, because any evicted key may now be runnable. */
   limitsChanged(): void {
     if (this.hasEvictedKeys) this.requestScan();
     this.#scanPausedUntilMs = 0;
   }
 
-  /** Redis has applied more entries, which may contain tasks of evicted keys. */
+  /** Call after Redis has applied more entries, which may contain tasks of evicted keys. */
   redisReached(): void {
     if (this.#evictedIndex > 0) this.requestScan();
     if (this.#evictedIndex <= this.#context.redisIndex) this.#evictedIndex = 0;
@@ -99,13 +105,16 @@ export class LineLoader {
     return { ...query, scan: { afterKey: this.#scan.afterKey, limit: keys } };
   }
 
-  /** @param isTaken whether an entry that Redis lacks has assigned or cancelled the task */
+  /**
+   * Loads the result of a read into the cache.
+   * @param isTaken whether an entry that Redis has not applied yet assigns or cancels the task
+   */
   load(query: LineQuery, page: LinePage, isTaken: (id: string) => boolean, nowMs: number): void {
     const cache = this.#cache;
     if (cache.capacity === 0 || query.ordered !== this.#context.gate.isOrdered(this.#queue)) return;
     const refilled = query.flows.flatMap(({ key, afterSequence }, at) => {
       const [flow, read] = [cache.flows.get(key), page.flows[at]];
-      // If tasks were evicted during the read, it would leave a gap.
+      // If tasks were evicted during the read, loading the page would leave a gap.
       if (flow?.cursor !== afterSequence || read === undefined) return [];
       cache.fill(flow, read, isTaken);
       return flow;

@@ -20,9 +20,12 @@ export class Line implements LineId {
   readonly #context: LineContext;
   readonly #roundRobin: RoundRobin;
   readonly #cache: LineCache;
-  /** The newest entry that made one of its tasks pending. */
+  /** Index of the newest entry that made one of its tasks pending. */
   #newestIndex = 0;
-  /** Whether a listing of Redis has reopened it. Until then it may know only the tasks added to it. */
+  /**
+   * Whether a listing of the lines in Redis has reopened this line. Until then it may know only the tasks added
+   * to it.
+   */
   isListed = false;
 
   constructor(
@@ -40,7 +43,7 @@ export class Line implements LineId {
     this.loader = new LineLoader(name, id.queue, context, this.#cache);
   }
 
-  /** Whether it can be deleted without losing anything. */
+  /** Whether the line can be deleted without losing track of any task. */
   get isIdle(): boolean {
     return this.#cache.isEmpty && !this.loader.hasEvictedKeys;
   }
@@ -66,7 +69,7 @@ export class Line implements LineId {
     this.#newestIndex = Math.max(this.#newestIndex, index);
     this.#context.byId.set(task.id, task);
     if (cache.isOrdered(key)) {
-      // Only Redis knows whether it is the head of its key: see `redisReached`.
+      // Only Redis knows whether the task is the head of its key. See `redisReached`.
       if (!cache.evict(task, index)) this.loader.keyEvicted(index);
       return;
     }
@@ -134,13 +137,13 @@ export class Line implements LineId {
     if (flow.state === "ready") this.#roundRobin.setState(flow, "ready");
   }
 
-  /** The key may no longer be at its limit. */
+  /** Unblocks a key that may no longer be at its limit. */
   unblock(key: string): void {
     const flow = this.#cache.flows.get(key);
     if (flow !== undefined) this.#roundRobin.unblock(flow);
   }
 
-  /** The per-key limits have changed. */
+  /** Unblocks all keys after a change to the per-key limits. */
   unblockAll(): void {
     this.#roundRobin.wake(Infinity);
     for (const flow of this.#cache.flows.values()) this.#roundRobin.unblock(flow);
@@ -184,7 +187,9 @@ export class Line implements LineId {
     }
   }
 
-  /** Redis has applied more entries. Passes their tasks of ordered keys to `checkHead`. */
+  /**
+   * Call after Redis has applied more entries. Passes the newly applied tasks of ordered keys to `checkHead`.
+   */
   redisReached(checkHead: (task: PendingTask) => void): void {
     const needsReload = this.#cache.dropApplied(checkHead);
     this.loader.redisReached();

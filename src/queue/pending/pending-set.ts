@@ -12,12 +12,15 @@ import { Line } from "./line.js";
 import { SchedulingRound, PriorityLevels } from "./scheduling-round.js";
 
 export interface PendingLimits {
-  /** The tasks, of about 300 bytes each, that the lines share. They are trimmed at twice as many. */
+  /**
+   * The total number of tasks that the lines share, at about 300 bytes each. The lines are trimmed at twice
+   * this number.
+   */
   readonly maxTasks: number;
   readonly minLineCapacity: number;
   /** A flow is refilled at this many tasks, or at half its capacity if that is less. */
   readonly lowWater: number;
-  /** Above this many lines, those that no live worker can run are left to Redis. */
+  /** Above this many lines, those that no live worker can run are kept only in Redis. */
   readonly maxLines: number;
 }
 
@@ -32,7 +35,10 @@ export interface PendingSetOptions {
   readonly limits?: PendingLimits | undefined;
   /** Default: no queue has limits. */
   readonly gate?: QueueGate | undefined;
-  /** The wait after which a task shares in the starts of higher priorities; 0, the default: never. */
+  /**
+   * After waiting this long, a task gets a share of the starts that would go to higher priorities. Default 0,
+   * which disables aging.
+   */
   readonly agingMs?: number | undefined;
   /** Whether a live worker, busy or not, can run the tasks of a line. Default: always. */
   readonly isServed?: ((line: LineId) => boolean) | undefined;
@@ -72,7 +78,7 @@ export class PendingSet {
     return this.#lines.size;
   }
 
-  /** Tasks in memory. */
+  /** The number of tasks in memory. */
   get size(): number {
     return this.#context.byId.size;
   }
@@ -85,7 +91,7 @@ export class PendingSet {
     return this.#context.gate.isOrdered(queue);
   }
 
-  /** The entry at `index` makes the task pending. A task that is already in memory keeps its place. */
+  /** Adds a task that the entry at `index` makes pending. A task that is already in memory keeps its place. */
   add(task: PendingTask, index: number): void {
     if (this.#context.byId.has(task.id)) return;
     const { queue, concurrencyKey, sequence } = task;
@@ -104,7 +110,8 @@ export class PendingSet {
   /** Adds a task that Redis reports as the head of its ordered key. */
   addHead(task: PendingTask): void {
     if (!this.isOrdered(task.queue) || this.get(task.id) !== undefined) return;
-    // A child that was the head in its parent's place loses that place with the parent.
+    // Evict any younger head. A child that was the head in its parent's place loses that place when the parent
+    // does.
     for (const line of this.#levels.linesOf(task.queue)) line.evictKey(keyOf(task), task.sequence);
     this.#line(task).addHead(task);
   }
@@ -116,7 +123,9 @@ export class PendingSet {
     return task;
   }
 
-  /** The tasks to start now. A round is invalid once anything else adds or removes a task. */
+  /**
+   * Starts a round that picks the tasks to start now. It is invalid once anything else adds or removes a task.
+   */
   startRound(nowMs: number): SchedulingRound {
     return new SchedulingRound({
       levels: this.#levels,
@@ -126,12 +135,12 @@ export class PendingSet {
     });
   }
 
-  /** The key has dropped below its concurrency limit. */
+  /** Unblocks a key that has dropped below its concurrency limit. */
   unblock(queue: string, key: string): void {
     for (const line of this.#levels.linesOf(queue)) line.unblock(key);
   }
 
-  /** The gate has new controls for the queue. */
+  /** Call after the queue's controls have changed in the gate. */
   controlsChanged(queue: string, wasOrdered: boolean): void {
     const orderChanged = wasOrdered !== this.isOrdered(queue);
     // An ordered queue does not keep lines that contain no head.
@@ -146,7 +155,7 @@ export class PendingSet {
     }
   }
 
-  /** Redis may have unknown tasks, as at the start of a term or after an outage. */
+  /** Reloads all lines, because Redis may have unknown tasks, as at the start of a term or after an outage. */
   reopen(): void {
     this.needsListing = true;
     for (const line of this.#lines.values()) {
@@ -155,7 +164,7 @@ export class PendingSet {
     }
   }
 
-  /** Redis has tasks in this line. Returns false if the line is left there. */
+  /** Adds a line that has tasks in Redis. Returns false if the line stays only in Redis. */
   addListedLine(name: string): boolean {
     const id = parseLineName(name);
     const isWithinLimit = this.#lines.size < this.#limits.maxLines || this.#lines.has(name);
@@ -166,7 +175,10 @@ export class PendingSet {
     return true;
   }
 
-  /** Leaves excess lines without a worker to Redis. Returns whether there were any. Not during a read. */
+  /**
+   * Drops excess lines that have no worker from memory, and returns whether there were any. Must not be called
+   * during a read.
+   */
   dropUnserved(): boolean {
     const before = this.#lines.size;
     for (const line of this.#lines.values()) {
@@ -178,7 +190,7 @@ export class PendingSet {
     return this.#lines.size < before;
   }
 
-  /** Reads now reflect the log up to `index`. Must not be called during a read. */
+  /** Records that reads now reflect the log up to `index`. Must not be called during a read. */
   redisReached(index: number, checkHead: (task: PendingTask) => void): void {
     if (index <= this.#context.redisIndex) return;
     this.#context.redisIndex = index;
@@ -201,7 +213,7 @@ export class PendingSet {
     if (line.isIdle) this.#close(line);
   };
 
-  /** Lines that filled before other lines or keys appeared exceed their share. */
+  /** Trims the lines. Those that filled before other lines or keys appeared may exceed their share. */
   #trim(): void {
     this.#sizeAfterTrim = Math.min(this.#sizeAfterTrim, this.size);
     const { maxTasks } = this.#limits;

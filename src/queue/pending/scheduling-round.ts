@@ -12,7 +12,9 @@ import type { Line } from "./line.js";
 
 /** Maximum overdue tasks that one round removes. They go into one entry, and the round ends at this limit. */
 const MAX_OVERDUE = 1_000;
-/** Of this many starts that an aged task of a lower priority could take, its priority gets one. */
+/**
+ * While aged tasks of lower priorities are runnable, one in this many starts goes to one of those priorities.
+ */
 const AGED_START_INTERVAL = 10;
 
 /** Whether a node with a free slot can run the tasks of a line. */
@@ -23,11 +25,11 @@ interface PriorityLevel {
   readonly priority: number;
   readonly byQueue: Map<string, Set<Line>>;
   readonly share: FairShare;
-  /** Starts that have bypassed its aged tasks since it last got the aged share. */
+  /** Starts that have bypassed its aged tasks since aging last gave it a start. */
   bypassed: number;
 }
 
-/** The state that outlives a round. */
+/** The scheduling state that outlives a round. */
 export class PriorityLevels {
   readonly #levels: readonly PriorityLevel[] = Array.from(
     { length: MAX_PRIORITY + 1 },
@@ -72,7 +74,7 @@ export class PriorityLevels {
     return aged.reduce((a, b) => (a.bypassed > b.bypassed ? a : b));
   }
 
-  /** `started` got a start that the `aged` levels could have taken. */
+  /** Records that `started` got a start that the `aged` levels could have taken. */
   countStart(started: PriorityLevel, aged: readonly PriorityLevel[]): void {
     if (aged.length === 0) return;
     for (const level of aged) level.bypassed = level === started ? 0 : level.bypassed + 1;
@@ -84,7 +86,7 @@ export interface SchedulingRoundParts {
   readonly levels: PriorityLevels;
   readonly gate: QueueGate;
   readonly nowMs: number;
-  /** The task is no longer pending. */
+  /** Removes the task from the pending set. */
   readonly take: (line: Line, task: PendingTask) => void;
 }
 
@@ -112,7 +114,7 @@ export class SchedulingRound {
   readonly #levels: PriorityLevel[];
   /** Levels that may still have a runnable aged task. */
   #aged: readonly PriorityLevel[];
-  /** By priority. */
+  /** The queues that may still start a task, by priority. */
   readonly #candidates: (MinHeap<QueueCandidate> | undefined)[] = [];
   #opensAtMs = Infinity;
   readonly #overdue: string[] = [];
