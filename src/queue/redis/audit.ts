@@ -9,7 +9,7 @@ import type { RedisKeys } from "./keys.js";
 import { storedStatus } from "./records/stored-enums.js";
 import { RedisScript } from "./script.js";
 
-/** Takes about a millisecond of Redis time per step. */
+/** A step of this size takes about a millisecond of Redis time. */
 const STEP_TASKS = 200;
 
 const auditScript = new RedisScript("audit.lua");
@@ -170,7 +170,7 @@ const COUNTING_LOST = {
 export interface CountAuditOptions {
   readonly redis: Redis;
   readonly keys: RedisKeys;
-  /** Smaller in tests. */
+  /** Tasks counted per step. Smaller in tests. */
   readonly countedPerStep?: number;
 }
 
@@ -185,7 +185,7 @@ export interface WrongCount {
 }
 
 /**
- * Resolves with the counts that are wrong.
+ * Resolves with the counts that do not match.
  * @throws RedisUnavailable, or CountingLost if lost writes or another count interrupt every try
  */
 export async function auditCounts(

@@ -1,4 +1,5 @@
-// Walks the descendants of a task in pages. The position is in the cursor, so a node keeps nothing.
+// Reads the descendants of a task in pages. The cursor holds the position, so a node stores no state between
+// pages.
 import type { Redis } from "ioredis";
 import { QueueError } from "../../contract/errors.js";
 import type { ListTaskResultsRequest } from "../../gen/mesh/v1/task_family.js";
@@ -13,10 +14,10 @@ const START = "-1 -1 -1";
 const POSITION = /^\d{1,16} (-1|\d{1,16}) (-1|\d{1,16})$/;
 const RETRY_AFTER_MS = 100;
 
-/** A task, and some of its relatives. */
+/** A task's state and one page of its relatives. */
 export interface Relatives {
   readonly state: RunState;
-  /** Each with the cursor that continues after it. */
+  /** Each task comes with the cursor that continues after it. */
   readonly tasks: readonly { readonly id: string; readonly cursor: string }[];
   /** Empty on the last page. */
   readonly nextCursor: string;
@@ -24,7 +25,10 @@ export interface Relatives {
   readonly index?: number;
 }
 
-/** Undefined if there is no such task. @throws InvalidCursor, RedisUnavailable, QueueError "overloaded" */
+/**
+ * Returns undefined if there is no such task.
+ * @throws InvalidCursor, RedisUnavailable, QueueError "overloaded"
+ */
 export async function readDescendants(
   redis: Redis,
   keys: RedisKeys,

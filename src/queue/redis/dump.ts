@@ -31,7 +31,7 @@ const DUMP_LOST = {
 /** A task as Redis stores it. */
 export interface StoredTask {
   readonly id: string;
-  /** Packed, see run-state.ts. */
+  /** The packed run state. See run-state.ts. */
   readonly state: Buffer;
   /** The task's data if it is stored in a separate key, and otherwise empty. */
   readonly data: Buffer;
@@ -55,9 +55,11 @@ export interface RedisDumpOptions {
   readonly keys: RedisKeys;
   readonly maxImageBytes?: number;
   readonly leaseMs?: number;
-  /** Makes the lease a TTL. Redis may then evict the dump, but older releases can wait it out. */
+  /**
+   * Implements the lease as a TTL. Redis may then evict the dump, but older releases can wait for it to expire.
+   */
   readonly hasTtl?: boolean;
-  /** Smaller in tests. */
+  /** Tests use a smaller limit. */
   readonly maxItemsPerPiece?: number;
 }
 
@@ -99,7 +101,8 @@ export class RedisDump {
   }
 
   /**
-   * Ends a dump whose owner is known to be gone. Otherwise it would block other dumps until its lease expires.
+   * Removes a dump whose owner is known to have exited. Otherwise it would block other dumps until its lease
+   * expires.
    * @throws RedisUnavailable
    */
   static async endAbandoned({ redis, keys }: RedisDumpOptions): Promise<void> {
@@ -159,7 +162,10 @@ function tasksOf(values: readonly Buffer[]): StoredTask[] {
   return tasks;
 }
 
-/** The script cannot limit the size of a page of keys, which large variables could make too big for a frame. */
+/**
+ * Splits a page of keys into pieces. The script cannot limit the page's size, and large variables could make it
+ * too big for a frame.
+ */
 function* keyPieces(values: readonly Buffer[]): Generator<DumpPiece> {
   let keys: StoredKey[] = [];
   let bytes = 0;

@@ -132,7 +132,7 @@ function unbroken(records: readonly EventRecord[]): readonly EventRecord[] {
 /** Decodes a row of XRANGE or XREAD. */
 export function toRecord([id, fields]: [Buffer, Buffer[]], seals: Seals): EventRecord {
   const [, value, , attempts] = fields;
-  if (value === undefined) throw new Error("a record of the stream of events has no value");
+  if (value === undefined) throw new Error("an event stream record has no value");
   const record = decodeEventRecord(id.toString(), value, attempts);
   if (attempts === undefined && record.changes.every(({ notice }) => notice === undefined))
     return record;

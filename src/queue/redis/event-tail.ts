@@ -17,11 +17,11 @@ const MAX_BLOCK_MS = 1_000;
 const RECORDS_PER_READ = 256;
 /** Maximum buffered changes. A reader that is further behind reads from Redis. */
 const MAX_KEPT_CHANGES = 16_384;
-/** A notice counts as one more change for each so many characters. */
+/** A notice counts as one additional change per this many characters. */
 const NOTICE_LENGTH_PER_CHANGE = 256;
 /** Delay before retrying a failed read. */
 const RETRY_AFTER_MS = 200;
-/** How long the connection is kept when the last reader has left. */
+/** How long the connection stays open after the last reader has left. */
 const LINGER_MS = 1_000;
 
 export interface EventTailOptions {
@@ -33,7 +33,7 @@ export interface EventTailOptions {
   readonly seals?: Seals | undefined;
 }
 
-/** The last records of the stream, while there are readers. */
+/** Buffers the newest records of the stream while there are readers. */
 export class EventTail {
   readonly #options: EventTailOptions;
   readonly #listeners = new Set<() => void>();
@@ -103,7 +103,7 @@ export class EventTail {
 
   async #follow(connection: RedisConnection): Promise<void> {
     const blockMs = Math.min(MAX_BLOCK_MS, Math.ceil(this.#options.commandTimeoutMs / 2));
-    /** Id of the last record that was read. */
+    /** ID of the last record that was read. */
     let lastId: string | undefined;
     while (this.#connection === connection) {
       try {

@@ -37,7 +37,7 @@ type ResultsQuery = Omit<ListTaskResultsRequest, "minIndex">;
 export interface CancelledDependents {
   /** Oldest first, so each comes after the task that caused its cancellation. */
   readonly ids: readonly string[];
-  /** False if the failure was still spreading during the read. */
+  /** False if the failure was still propagating during the read. */
   readonly isComplete: boolean;
 }
 
@@ -61,7 +61,10 @@ export class FamilyReader {
     return firstOf(redis, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
   }
 
-  /** Undefined if there is no such task. @throws InvalidCursor, QueueError "overloaded" */
+  /**
+   * Returns one page of the results of a task's relatives. Undefined if there is no such task.
+   * @throws InvalidCursor, QueueError "overloaded"
+   */
   async results(query: ResultsQuery): Promise<ListTaskResultsResponse | undefined> {
     const { redis, keys } = this.#parts;
     const relatives =
@@ -161,7 +164,7 @@ export class FamilyReader {
     return (sets as string[][]).flat();
   }
 
-  /** Reads the first rows of keys that fit into `maxBytes`, but at least one. */
+  /** Reads the values of the leading rows of keys, as many as fit in `maxBytes` but at least one row. */
   async #readWithin(
     rows: readonly (readonly string[])[],
     maxBytes: number,

@@ -45,7 +45,7 @@ export class RedisKeys {
   readonly staleBranches: string;
   /** ZSET of idempotency keys by their expiry, in milliseconds. */
   readonly idempotentUntil: string;
-  /** Stream of the changes of tasks, see event-record.ts. */
+  /** Stream of task changes. See event-record.ts. */
   readonly events: string;
   /** Hash: a copy of the mesh's settings, and its log index. See background-writes.ts. */
   readonly settings: string;
@@ -84,12 +84,12 @@ export class RedisKeys {
     return `${this.prefix}task:${id}`;
   }
 
-  /** String: data of a task whose definition is stored without it. */
+  /** String: a task's data, if it is stored separately from its definition. */
   data(id: string): string {
     return `${this.prefix}data:${id}`;
   }
 
-  /** String: result of a task whose state is stored without it. */
+  /** String: a task's result, if it is stored separately from its state. */
   result(id: string): string {
     return `${this.prefix}result:${id}`;
   }
@@ -124,7 +124,7 @@ export class RedisKeys {
     return `${this.prefix}children:${id}`;
   }
 
-  /** ZSET by the sequence of the submission: the tasks that a task has adopted; see adoption.lua. */
+  /** ZSET by submission sequence: the tasks that a task has adopted. See adoption.lua. */
   adopted(id: string): string {
     return `${this.prefix}adopted:${id}`;
   }
@@ -153,7 +153,7 @@ export function operationKey(operationId: string): string {
   return `\u0001${operationId}`;
 }
 
-/** The expiry of a variable that has none. */
+/** The expiry time stored for a variable that never expires. */
 export const NEVER_EXPIRES_MS = Number.MAX_SAFE_INTEGER;
 
 /**
@@ -168,11 +168,11 @@ export function variableKey(queue: string, taskId: string, key: string): string 
 export interface RetentionSet {
   /** The tasks with their own age limit, by the time of their expiry. */
   readonly ownAge?: boolean | undefined;
-  /** The tasks that this queue counts, by finish time. */
+  /** The tasks that count toward this queue's limit, by finish time. */
   readonly queue?: string | undefined;
 }
 
-/** Follows "ended:<status>" in the name of a set. See retention_of in options.lua. */
+/** The suffix that follows "ended:<status>" in a retention set's key. See retention_of in options.lua. */
 export function retentionSuffix({ ownAge, queue }: RetentionSet): string {
   if (queue !== undefined) return `:queue:${queue}`;
   return ownAge === true ? ":own" : "";

@@ -9,17 +9,20 @@ import { RedisScript } from "./script.js";
 
 /** Redis serves no other client while it measures a page. */
 const TASKS_PER_PAGE = 500;
-/** More keys with a TTL than a mesh has of its own: about one per node. */
+/**
+ * With this many TTL keys, Redis is assumed to also serve as a cache. A mesh itself has only about one per
+ * node.
+ */
 const MIN_CACHE_KEYS = 32;
 
 const retainedBytesScript = new RedisScript("retained-bytes.lua");
 
 export interface RedisMemory {
-  /** What counts towards maxmemory, including the keys of other applications. */
+  /** The memory that counts toward maxmemory, including the keys of other applications. */
   readonly usedBytes: number;
   /** Infinity if maxmemory is not set. */
   readonly maxBytes: number;
-  /** Whether Redis can make room by evicting the cache keys of other applications. */
+  /** Whether Redis can free memory by evicting the cache keys of other applications. */
   readonly canEvict?: boolean;
 }
 
@@ -29,7 +32,7 @@ export interface ByteCutoff {
   readonly tasksMeasured: number;
 }
 
-/** What can be removed besides tasks. */
+/** The data that retention can remove other than tasks. */
 export interface Reclaimable {
   readonly hasExpiredKeys: boolean;
   readonly eventRecords: number;
@@ -64,7 +67,7 @@ async function countVolatileKeys(redis: Redis): Promise<number> {
   return [...info.matchAll(/,expires=(\d+)/g)].reduce((sum, [, count]) => sum + Number(count), 0);
 }
 
-/** Finds how far back the finished tasks of a status fit into `maxBytes`. */
+/** Finds the finish time before which tasks of a status must be removed for the rest to fit in `maxBytes`. */
 export async function findByteCutoff(
   redis: Redis,
   keys: RedisKeys,

@@ -24,7 +24,7 @@ export interface OperationResponse {
   readonly before: TaskStatus;
   /** The task just after the operation, if it was the only task and was changed. */
   readonly task: Task | undefined;
-  /** The holder of the task's unique key, if that prevented the change. */
+  /** The task that holds the same unique key, if that prevented the change. */
   readonly holder: string | undefined;
 }
 

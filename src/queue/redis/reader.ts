@@ -53,7 +53,10 @@ import { pendingTask } from "./records/task-view.js";
 import { callRedis, RedisBehind } from "./errors.js";
 import { readSteps, type StoredSteps } from "./step-reader.js";
 
-/** How many of the newest tasks with a key are searched for one in the right scope, in each round. */
+/**
+ * The search depth of each round: how many of the newest tasks with a key are checked for one in the right
+ * scope.
+ */
 const KEY_SEARCH_DEPTHS = [16, 128, 1_000];
 
 /** Maximum tasks per `pendingHead` call. */
@@ -135,32 +138,50 @@ export class TaskReader {
     return this.#store.tasksOf(ids);
   }
 
-  /** The first definitions, up to about 2 MiB of data; ask again for the rest. Unknown ids are left out. */
+  /**
+   * Returns the leading definitions, up to about 2 MiB of data. Call it again for the rest. Unknown IDs are
+   * omitted.
+   */
   async getDefinitions(ids: readonly string[]): Promise<ReadonlyMap<string, TaskDefinition>> {
     return this.#store.firstDefinitions(await this.#store.states(ids));
   }
 
-  /** One page of a task's steps; undefined if there is no such task. @throws InvalidCursor */
+  /**
+   * Returns one page of a task's steps. Undefined if there is no such task.
+   * @throws InvalidCursor
+   */
   async getSteps(id: string, cursor: string): Promise<StoredSteps | undefined> {
     return readSteps({ redis: this.#redis, keys: this.#keys, seals: this.#seals }, id, cursor);
   }
 
-  /** One page of tasks that match. @throws InvalidCursor */
+  /**
+   * Returns one page of matching tasks.
+   * @throws InvalidCursor
+   */
   async list(query: ListQuery): Promise<TaskPage> {
     return listTasks(this.#search, this.#store, query);
   }
 
-  /** Ids of tasks that match. @throws InvalidCursor */
+  /**
+   * Returns one page of matching task IDs.
+   * @throws InvalidCursor
+   */
   async listIds(query: ListQuery): Promise<IdPage> {
     return listIds(this.#search, query);
   }
 
-  /** How many tasks match. @throws InvalidCursor */
+  /**
+   * Counts the matching tasks.
+   * @throws InvalidCursor
+   */
   async count(query: CountQuery): Promise<TaskCount> {
     return countTasks({ redis: this.#redis, keys: this.#keys, search: this.#search }, query);
   }
 
-  /** Dead tasks that match by type and error. @throws InvalidCursor */
+  /**
+   * Groups the matching dead tasks by type and error.
+   * @throws InvalidCursor
+   */
   async deadLetterGroups(query: GroupQuery): Promise<GroupPage> {
     return groupDeadLetters(this.#search, this.#seals, query);
   }
@@ -179,7 +200,10 @@ export class TaskReader {
     return (states as Buffer[]).map((state) => pendingTask(decodeRunState(state)));
   }
 
-  /** The next line names. While the index is incomplete, it builds a part and returns "indexing". */
+  /**
+   * Returns the next page of line names. If the backlog index is incomplete, builds part of it and returns
+   * "indexing".
+   */
   async pendingLines(after: string, limit: number): Promise<readonly string[] | "indexing"> {
     const names = (await this.#run(linesScript, [after, limit])) as Buffer[] | null;
     return names?.map((name) => name.toString("utf8")) ?? "indexing";
@@ -264,7 +288,7 @@ export class TaskReader {
     return score === undefined ? undefined : Number(score);
   }
 
-  /** The tasks whose deadline has passed by `nowMs`, and when the next one does. */
+  /** The tasks whose deadline has passed by `nowMs`, and the next deadline after that. */
   async deadlines(nowMs: number, limit: number): Promise<StoredDeadlines> {
     const { deadlines } = this.#keys;
     const [overdue, next] = await runPipeline(this.#redis, (pipeline) => {
@@ -278,7 +302,7 @@ export class TaskReader {
     };
   }
 
-  /** Whether a Settle has work to do: dependents to update or children to release. */
+  /** Whether a Settle command has work to do: dependents to update or children to release. */
   async isSettling(): Promise<boolean> {
     const { settling, releasing, staleBranches } = this.#keys;
     return (await callRedis(() => this.#redis.exists(settling, releasing, staleBranches))) > 0;
@@ -300,11 +324,12 @@ export class TaskReader {
     return holders;
   }
 
-  /** By the ID of each submission, the newest task that has its unique key, finished or not. */
+  /** For each submission ID, the newest task with the same unique key, finished or not. */
   async newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>> {
     const newest = new Map<string, string>();
     let missing = tasks;
-    // The index is shared by all scopes. Each round starts at the top, because tasks come and go meanwhile.
+    // The index is shared by all scopes. Each round starts from the newest task, because tasks may be added or
+    // removed between rounds.
     for (const depth of KEY_SEARCH_DEPTHS) {
       if (missing.length === 0) break;
       const candidates = (await runPipeline(this.#redis, (pipeline) => {
@@ -328,8 +353,8 @@ export class TaskReader {
   }
 
   /**
-   * The size and the oldest member of each retention set. Those of the mesh's limits are always included, and
-   * the others only if they have members.
+   * The size and the oldest member of each retention set. The sets under the mesh's limits are always included,
+   * and the others only if they have members.
    * @param queues the queues that limit their number of finished tasks
    */
   async ended(queues: readonly string[] = []): Promise<readonly EndedTasks[]> {
@@ -358,12 +383,12 @@ export class TaskReader {
     return readMemory(this.#redis);
   }
 
-  /** What can be removed at `nowMs` besides tasks. */
+  /** The data other than tasks that retention can remove at `nowMs`. */
   async reclaimable(nowMs: number): Promise<Reclaimable> {
     return readReclaimable(this.#redis, this.#keys, nowMs);
   }
 
-  /** How far back the finished tasks of a status fit into `maxBytes`. */
+  /** The finish time before which tasks of a status must be removed for the rest to fit in `maxBytes`. */
   async byteCutoff(
     status: TaskStatus,
     maxBytes: number,

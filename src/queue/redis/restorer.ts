@@ -28,7 +28,7 @@ export interface RestoreSource {
   /** The index and term of the last entry that the content covers. */
   readonly index: number;
   readonly term: number;
-  /** Otherwise the completed tasks in Redis are kept. */
+  /** Whether the content includes completed tasks. If not, those in Redis are retained. */
   readonly hasCompletedTasks?: boolean | undefined;
   readonly content: AsyncIterable<DumpPiece> | Iterable<DumpPiece>;
 }

@@ -74,7 +74,7 @@ export function inlineConstants(source: string): string {
   const rest = source.replace(DECLARATION, (_all, names: string, literals: string) => {
     const found = literals.match(new RegExp(LITERAL, "g")) ?? [];
     for (const [at, name] of names.split(", ").entries()) {
-      if (values.has(name)) throw new Error(`two constants of a script are called ${name}`);
+      if (values.has(name)) throw new Error(`a script declares the constant ${name} twice`);
       values.set(name, found[at] ?? "nil");
     }
     return "";

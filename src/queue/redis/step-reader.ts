@@ -13,7 +13,7 @@ import { RedisScript } from "./script.js";
 import type { TaskReading } from "./task-store.js";
 
 const PAGE_STEPS = 1_000;
-/** One more value may follow, which still fits a 4 MiB gRPC message. */
+/** A page may exceed this by one value, and still fits in a 4 MiB gRPC message. */
 const PAGE_BYTES = 1_048_576;
 const STORED_KIND = { run: 1, sleep: 2, wait: 3, event: 4 };
 
@@ -81,8 +81,8 @@ function recordOf(packed: Packed | undefined): StepRecord {
 }
 
 /**
- * Derives the outcome of a wait from log time, which never goes back. Once an attempt has started
- * after the timeout, every later event is late too, so all replays see the same outcome.
+ * Derives the outcome of a wait from log time, which never moves backward. Once an attempt has started after
+ * the timeout, every later event is late too, so all replays see the same outcome.
  */
 function stepOf(record: StepRecord, event: StepRecord | undefined, lastStartMs: number): Step {
   const { name, attempt, fence, atMs, durationMs, value } = record;

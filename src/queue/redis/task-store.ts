@@ -16,7 +16,7 @@ import { runPipeline } from "./pipeline.js";
 
 /** Limits one MGET, because Redis blocks other clients while it runs. */
 const MAX_KEYS_PER_READ = 1_000;
-/** Data that `firstData` reads at once. */
+/** Maximum data that `firstData` reads in one call. */
 const MAX_DATA_BYTES = 2 * 1024 * 1024;
 
 type Extent = "whole" | "without-stacks";

@@ -27,7 +27,8 @@ export class VariableReader {
   }
 
   /**
-   * Returns a page for each of the first selectors. Variables that have expired by `nowMs` are omitted.
+   * Returns one page per selector, for as many leading selectors as fit in a response. Variables that have
+   * expired by `nowMs` are omitted.
    * @throws RedisUnavailable, CannotOpen
    */
   async read(

@@ -51,7 +51,7 @@ export interface RedisApplierOptions {
   readonly keys: RedisKeys;
   /** Approximate maximum length of the event stream, in records. Default 10,000. */
   readonly maxEventRecords?: number;
-  /** The mesh whose log is applied, once it is known; default none. */
+  /** The mesh whose log is applied, once it is known. Default: none. */
   readonly owner?: () => QueueOwner | undefined;
 }
 
@@ -71,8 +71,8 @@ export class RedisApplier {
   }
 
   /**
-   * Index of the last entry that Redis has applied, or 0 if it is empty. NOT_WHOLE during a restore, or if any
-   * leader left a restore or a script unfinished.
+   * Index of the last entry that Redis has applied, or 0 if it is empty. `NOT_WHOLE` during a restore, or if
+   * any leader left a restore or a script unfinished.
    * @throws RedisUnavailable, RedisRefused
    */
   async appliedIndex(): Promise<number> {

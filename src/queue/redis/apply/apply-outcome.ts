@@ -40,30 +40,30 @@ export interface Contradiction {
   readonly reason: "not-found" | "not-due" | "running" | "ended";
 }
 
-/** In the order in which step-commands.lua numbers them. */
+/** The order matches the verdict codes in step-commands.lua. */
 const STEP_VERDICTS = ["stored", "repeated", "too-late", "no-task", "over-limit"] as const;
 export type StepVerdict = (typeof STEP_VERDICTS)[number];
 
-/** One per entry that has something to report, in log order. */
+/** The outcome of one entry. Only entries with something to report have one, and they arrive in log order. */
 export interface ApplyOutcome {
   readonly index: number;
   readonly duplicates: readonly DuplicateTask[];
-  /** Ids of finishes and releases whose fence was not that of the running attempt. */
+  /** Task IDs of finishes and releases whose fence was not that of the running attempt. */
   readonly stale: readonly string[];
   readonly cancelled: readonly CancelResult[];
   readonly retried: readonly RetryResult[];
-  /** The earliest first. */
+  /** Tasks that became pending, the earliest first. */
   readonly promoted: readonly StoredPendingTask[];
   readonly contradictions: readonly Contradiction[];
   /** Finished tasks that have waiting dependents. A Settle command should follow. */
   readonly settling: readonly string[];
   /** Concurrency keys that a task has stopped blocking. */
   readonly releasedKeys: readonly QueueKey[];
-  /** One for each step or event of the entry, if it has any. */
+  /** One verdict for each step or event of the entry, if it has any. */
   readonly stepVerdicts?: readonly (StepVerdict | undefined)[] | undefined;
   /** The ID and the outcome of each write of variables, if the entry has any. */
   readonly variableWrites?: readonly (readonly [string, VariableOutcome])[] | undefined;
-  /** When the first of the tasks that the entry suspended is due. */
+  /** The earliest wake time among the tasks that the entry suspended. */
   readonly wakeAtMs?: number | undefined;
 }
 

@@ -45,7 +45,7 @@ class BackgroundWrites {
 
 // Handlers' log lines are written directly to Redis, bypassing the Raft log.
 
-/** Takes a few milliseconds of Redis time per write. */
+/** A write of this size takes a few milliseconds of Redis time. */
 const MAX_LINES_PER_WRITE = 1_000;
 /** Maximum buffered bytes. Further lines are dropped. */
 const MAX_WAITING_BYTES = 4_194_304;
@@ -150,7 +150,7 @@ function argumentsOf(lines: readonly WaitingLine[]): (string | number | Buffer)[
 // The latest progress of each running task is written directly to Redis, bypassing the Raft log. The next
 // update replaces one that fails.
 
-/** Takes less than a millisecond of Redis time per write. */
+/** A write of this size takes less than a millisecond of Redis time. */
 const MAX_TASKS_PER_WRITE = 200;
 /** Maximum buffered tasks. Updates for further tasks are dropped. */
 const MAX_WAITING = 10_000;
@@ -197,7 +197,7 @@ export class ProgressWriter {
     for (const { taskId } of some) this.#waiting.delete(taskId);
     const args = some.flatMap(({ taskId, fence, percent, data }) => {
       if (data === undefined) return [taskId, fence, percent];
-      // An older node reads only the percentage, and takes an empty one for 0.
+      // An older node reads only the percentage, and treats an empty one as 0.
       const hasPercent = percent !== 0 || Number.isFinite(Number(data));
       return [
         taskId,

@@ -213,7 +213,7 @@ function suspends({ kind }: Command): boolean {
   );
 }
 
-/** Suspensions follow as a command of their own, so that the script loads their code only if needed. */
+/** Suspensions follow as a separate command, so that the script loads their code only if needed. */
 function writeReleases(w: PackedWriter, all: readonly Release[]): void {
   const releases = all.filter(({ suspension }) => suspension === undefined);
   writeHead(w, KIND.release, 2, releases.length * 5);
@@ -365,7 +365,7 @@ function writeFinishItem(writer: PackedWriter, item: Finish): void {
       writeFailure(writer, outcome.value, 0);
       break;
     case undefined:
-      throw new Error("an outcome without a kind is never encoded");
+      throw new Error("cannot encode an outcome without a kind");
   }
 }
 
@@ -395,8 +395,8 @@ function historyText(error: TaskError | undefined): string {
 }
 
 /**
- * Truncates text without splitting a surrogate pair. Encrypted text gets a higher limit, and can be decrypted
- * up to the cut.
+ * Truncates text without splitting a surrogate pair. Encrypted text gets a higher limit, and can still be
+ * decrypted up to the truncation point.
  */
 function cut(text: string, maxPlainLength: number): string {
   const maxLength = isSealed(text) ? 2 * maxPlainLength : maxPlainLength;

@@ -97,7 +97,7 @@ export function concernsTasks({ kind }: Command): boolean {
     case "declareTypes":
     case "activateVersion":
     case "transfer":
-    case "edit": // only valid in an operation
+    case "edit": // An edit is valid only inside an operation.
     case undefined:
       return false;
     case "operate":

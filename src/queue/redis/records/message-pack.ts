@@ -13,7 +13,10 @@ export class MalformedPacked extends Error {
   override readonly name = "MalformedPacked";
 }
 
-/** Decodes the one value in `bytes`; strings are views into it. @throws MalformedPacked */
+/**
+ * Decodes the single value in `bytes`. Strings are views into it.
+ * @throws MalformedPacked
+ */
 export function readPacked(bytes: Buffer): Packed {
   try {
     return decoderFor(bytes).decode(bytes) as Packed;
@@ -49,25 +52,28 @@ function malformed(cause: unknown): MalformedPacked {
   return new MalformedPacked(cause instanceof Error ? cause.message : String(cause), { cause });
 }
 
-/** The value as an array, else throws MalformedPacked. */
+/** @throws MalformedPacked unless the value is an array */
 export function asArray(value: Packed | undefined): readonly Packed[] {
   if (Array.isArray(value)) return value as readonly Packed[];
   throw new MalformedPacked("expected an array");
 }
 
-/** The value as a number, else throws MalformedPacked. */
+/** @throws MalformedPacked unless the value is a number */
 export function asNumber(value: Packed | undefined): number {
   if (typeof value === "number") return value;
   throw new MalformedPacked("expected a number");
 }
 
-/** The value as bytes, else throws MalformedPacked. */
+/** @throws MalformedPacked unless the value is a string */
 export function asBytes(value: Packed | undefined): Buffer {
   if (Buffer.isBuffer(value)) return value;
   throw new MalformedPacked("expected a string");
 }
 
-/** The value as text, else throws MalformedPacked. */
+/**
+ * Decodes a string as UTF-8.
+ * @throws MalformedPacked unless the value is a string
+ */
 export function asText(value: Packed | undefined): string {
   return asBytes(value).toString("utf8");
 }

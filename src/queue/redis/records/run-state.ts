@@ -45,9 +45,9 @@ export interface RunState {
   /** How often its worker stayed alive but let the lease expire. */
   readonly lapses: number;
   readonly runAtMs: number;
-  /** 0 for never. */
+  /** 0 if the task has never started. */
   readonly startedAtMs: number;
-  /** 0 for never. */
+  /** 0 if the task has no finish time. */
   readonly finishedAtMs: number;
   readonly workerId: string;
   readonly fence: number;
@@ -63,7 +63,7 @@ export interface RunState {
   /** Index of the last entry that changed this state. */
   readonly changedIndex: number;
   readonly options: TaskOptions;
-  /** Without its wake event, which is internal. */
+  /** What a suspended task waits for, excluding its internal wake event. */
   readonly suspension?: TaskSuspension | undefined;
 }
 
@@ -172,29 +172,31 @@ export interface TaskOptions {
   readonly deadlineAtMs: number;
   /** Unfinished dependencies. Above MAX_EXACT_WAITS, it may also contain finished ones. */
   readonly waitsFor: readonly string[];
-  /** Other tasks wait for it. If it has finished, they have not all been updated yet. */
+  /** Whether other tasks wait for this one. If it has finished, they have not all been updated yet. */
   readonly isAwaited?: boolean;
-  /** Undefined if it has no children. */
+  /** Undefined if the task has no children. */
   readonly children?: ChildCounts | undefined;
-  /** Undefined if it has no children, or if the counts do not cover them all. See descendants.lua. */
+  /**
+   * Undefined if the task has no children, or if the counts do not cover all descendants. See descendants.lua.
+   */
   readonly descendants?: ChildCounts | undefined;
-  /** Why it could not adopt the holder of a child's unique key, if that has happened. */
+  /** Why the task could not adopt the task that holds a child's unique key, if that has happened. */
   readonly omission?: (typeof OMISSIONS)[number];
-  /** The task whose cancellation with descendants reached this one. It may be this task itself. */
+  /** The task whose cascading cancellation reached this one. It may be this task itself. */
   readonly closedBy?: string | undefined;
-  /** It was unfinished then, and `closedBy` is an ancestor. */
+  /** Whether the task was unfinished at that cancellation, and `closedBy` is an ancestor. */
   readonly isCancelledByAncestor?: boolean;
-  /** The parent that counts it. */
+  /** The parent that counts this task as a child. */
   readonly parent?: string | undefined;
-  /** The other tasks that count it as a child. */
+  /** The other tasks that count this task as a child. */
   readonly adopters?: readonly string[];
-  /** It blocks its ordered key while it waits for children. */
+  /** Whether the task blocks its ordered key while it waits for children. */
   readonly keepsKey?: boolean;
-  /** It runs in its parent's place in an ordered key while the parent waits. */
+  /** Whether the task runs in its parent's place in an ordered key while the parent waits. */
   readonly sharesTurn?: boolean;
 }
 
-/** As in options.lua. */
+/** Above this many dependencies, `waitsFor` may include finished ones. Must match options.lua. */
 export const MAX_EXACT_WAITS = 100;
 
 /** Positions in the FAMILY array of options.lua, from 0. */
@@ -211,15 +213,15 @@ const FAMILY = {
   adopters: 17,
   tree: 18,
 };
-/** Positions in its TREE array. */
+/** Positions in the TREE array of options.lua. */
 const TREE = { owned: 3, shared: 4, branches: 5, omission: 7 };
-/** By the value of OMISSION. */
+/** Omission reasons, indexed by the stored OMISSION value. */
 const OMISSIONS = [undefined, "out-of-scope", "too-many"] as const;
 
 const NONE: TaskOptions = { deadlineAtMs: 0, waitsFor: [] };
 const NOTHING = new Uint8Array(0);
 
-/** The options of a new task; empty for a plain one. */
+/** Encodes the options of a new task. Empty if it uses none. */
 export function encodeOptions(task: TaskDefinition): Uint8Array {
   const { deadlineMs, uniqueKey, after, onDependencyFailure } = task;
   const parent = task.joinsParent === true ? task.parent : "";

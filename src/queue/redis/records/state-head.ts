@@ -21,7 +21,7 @@ export class StateHead extends StateReader {
     return storedStatus(this.number(FIELD.STATUS));
   }
 
-  /** Milliseconds since the epoch; 0 for never. */
+  /** Milliseconds since the epoch, or 0 if the task has no finish time. */
   get finishedAtMs(): number {
     return this.number(FIELD.FINISHED_AT);
   }
@@ -64,12 +64,12 @@ export class StateHead extends StateReader {
     return this.#definitionFrom(DATA_FIELD) !== undefined;
   }
 
-  /** Its data is empty if that is stored in a separate key. */
+  /** The definition's data is empty if it is stored in a separate key. */
   get definition(): TaskDefinition {
     return TaskDefinition.decode(this.bytes(FIELD.DEFINITION));
   }
 
-  /** TaskError in protobuf; empty for none. */
+  /** The protobuf-encoded TaskError, or empty if there is none. */
   get error(): Buffer {
     return this.bytes(FIELD.ERROR);
   }

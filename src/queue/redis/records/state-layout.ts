@@ -3,8 +3,8 @@
 // increment STATE_LAYOUT in state/snapshot-format.ts, and states in the older layout must stay readable.
 
 /**
- * `format` is the option for Lua's `struct.pack`. All numbers are big-endian. A string follows its length, and
- * `width` is then the size of that length in bytes.
+ * `format` is the option for Lua's `struct.pack`. All numbers are big-endian. A string is prefixed with its
+ * length, and `width` is then the size of that prefix in bytes.
  */
 const TYPES = {
   uint8: { format: "B", width: 1, isString: false },
@@ -17,7 +17,7 @@ const TYPES = {
 type FieldType = keyof typeof TYPES;
 
 /**
- * The fields in stored order, by their names in the scripts. A suspended task has its suspension after them, in
+ * The fields in stored order, named as in the scripts. A suspended task's suspension follows them, in
  * MessagePack.
  */
 export const FIELD = defineFields({
@@ -30,16 +30,18 @@ export const FIELD = defineFields({
   STARTED_AT: "double",
   FINISHED_AT: "double",
   FENCE: "double",
-  /** Decimal text for ZADD. Formatting a number would cost 1 us on every move. */
+  /**
+   * Decimal text for ZADD. Formatting a number would cost 1 microsecond each time the task moves between sets.
+   */
   SEQUENCE: "string16",
   /** "<priority>:<queue>" */
   LANE: "string32",
   WORKER: "string16",
   /** TaskDefinition in protobuf. Large data is stored in a separate key. */
   DEFINITION: "string32",
-  /** TaskError in protobuf, or "". Its stack is ELSEWHERE if the history has it. */
+  /** TaskError in protobuf, or "". Its stack is the marker `ELSEWHERE` if the history has it. */
   ERROR: "string16",
-  /** JSON text, "" for none, or ELSEWHERE if it is stored in a separate key. */
+  /** JSON text, "" for none, or the marker `ELSEWHERE` if it is stored in a separate key. */
   RESULT: "string32",
   /** Ended attempts except a completed one, oldest first, in MessagePack; "" for none. */
   HISTORY: "string32",

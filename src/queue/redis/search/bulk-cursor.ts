@@ -5,11 +5,11 @@ import { EVERY_SEQUENCE, type SequenceRange } from "./sequence-index.js";
 import { decodeCursor, encodeCursor } from "./task-list.js";
 
 export interface BulkCursor {
-  /** The sequences that are not done yet. */
+  /** The sequences that have not been processed yet. */
   readonly range: SequenceRange;
   /** The log time of the first page. Tasks that finished later are not selected. */
   readonly startedAtMs: number;
-  /** A plan in the leader's memory. If it is gone, the range is planned again. */
+  /** A plan in the leader's memory. If it has been evicted or lost, the range is planned again. */
   readonly plan?: { readonly id: number; readonly offset: number } | undefined;
 }
 
@@ -21,12 +21,15 @@ export function encodeBulkCursor({ range, startedAtMs, plan }: BulkCursor): stri
   return Buffer.from(numbers.join(":")).toString("base64url");
 }
 
-/** False for the cursor of a listing, which bulk actions return before mesh version 4. */
+/** False for a list cursor, which bulk actions return before mesh version 4. */
 export function isBulkCursor(cursor: string): boolean {
   return FORMAT.test(textOf(cursor));
 }
 
-/** An empty cursor, or that of a listing, starts an action at `nowMs`. @throws InvalidCursor */
+/**
+ * An empty cursor or a list cursor starts a new action at `nowMs`.
+ * @throws InvalidCursor
+ */
 export function decodeBulkCursor(cursor: string, nowMs: number): BulkCursor {
   if (cursor === "") return { range: EVERY_SEQUENCE, startedAtMs: nowMs };
   if (!isBulkCursor(cursor)) {
@@ -40,7 +43,10 @@ export function decodeBulkCursor(cursor: string, nowMs: number): BulkCursor {
   return decoded;
 }
 
-/** The cursor from which a dry run counts the rest of an action. @throws InvalidCursor */
+/**
+ * The list cursor from which a dry run counts the rest of an action.
+ * @throws InvalidCursor
+ */
 export function listCursorOf(given: string): string {
   const { cursor } = decodeDeletePass(given);
   if (!isBulkCursor(cursor)) return cursor;

@@ -1,28 +1,28 @@
 // The order in which a bulk action changes related tasks, so that no page starts or wakes a task that a
 // later page has yet to change. See docs/internals/decisions/0031-bulk-order.md.
 
-/** How far above a retried task to look for an ancestor in its ordered key. */
+/** Maximum levels to search above a retried task for an ancestor with the same ordered key. */
 const MAX_HOST_HEIGHT = 100;
 
 export interface RelatedTask {
   readonly id: string;
   readonly sequence: number;
-  /** False if it only connects selected tasks. */
+  /** False if the task is loaded only because it connects selected tasks. */
   readonly isSelected: boolean;
   readonly isFinished: boolean;
   readonly isRunning: boolean;
-  /** Identifies its queue and key, if they are ordered. */
+  /** Identifies the task's queue and concurrency key, if the queue is ordered. */
   readonly orderedKey: string | undefined;
   readonly parent: string | undefined;
   readonly adopters: readonly string[];
-  /** The dependencies that it waits for, or would wait for after a retry. */
+  /** The dependencies that the task waits for, or would wait for after a retry. */
   readonly dependencies: readonly string[];
   readonly runsAfterFailure: boolean;
-  /** It is suspended until its children or descendants finish. */
+  /** Whether the task is suspended until its children or descendants finish. */
   readonly awaitsChildren: boolean;
-  /** It blocks its ordered key while it waits for children. */
+  /** Whether the task blocks its ordered key while it waits for children. */
   readonly keepsKey: boolean;
-  /** It runs in its parent's place while the parent waits. */
+  /** Whether the task runs in its parent's place while the parent waits. */
   readonly sharesTurn: boolean;
 }
 
@@ -35,7 +35,7 @@ interface Constraint {
   readonly isOptional?: boolean;
 }
 
-/** A task comes before everything that it waits for. */
+/** The order for cancellation: a task comes before everything that it waits for. */
 export function cancelOrder(tasks: RelatedTasks, withDescendants: boolean): string[] {
   const constraints: Constraint[] = [];
   for (const task of tasks.values()) {
@@ -61,13 +61,16 @@ export function cancelOrder(tasks: RelatedTasks, withDescendants: boolean): stri
   return sorted(tasks, [...constraints, ...inherited]);
 }
 
-/** A task comes after everything that it would wait for, unless it stays blocked without it. */
+/**
+ * The order for retries: a task comes after everything that it would wait for, unless it stays blocked without
+ * that task.
+ */
 export function retryOrder(tasks: RelatedTasks): string[] {
   const constraints: Constraint[] = [];
   for (const task of tasks.values()) {
     for (const parent of parentsOf(tasks, task)) constraints.push({ first: task, second: parent });
     for (const dependency of task.isSelected ? among(tasks, task.dependencies) : []) {
-      // A dependent that needs a success waits for a failed dependency. It goes first, so that a
+      // A dependent that requires success keeps waiting for a failed dependency. It is retried first, so that a
       // second failure of the dependency cancels it.
       constraints.push(
         task.runsAfterFailure
@@ -91,7 +94,10 @@ export function retryOrder(tasks: RelatedTasks): string[] {
   return sorted(tasks, constraints);
 }
 
-/** Cancelling a task also cancels its descendants, so their waiters outside its branch precede it. */
+/**
+ * Cancelling a task also cancels its descendants. A task outside that subtree that waits for a descendant must
+ * therefore come before the ancestor too.
+ */
 function forAncestors(tasks: RelatedTasks, constraint: Constraint): Constraint[] {
   const found: Constraint[] = [];
   let waiter: RelatedTask | undefined = constraint.first;
@@ -105,7 +111,7 @@ function forAncestors(tasks: RelatedTasks, constraint: Constraint): Constraint[]
 
 /**
  * The pairs of tasks that finish one after the other in an ordered key.
- * @param hostOf the older task of the same key in whose place a task runs
+ * @param hostOf returns the older task of the same key in whose place a task runs
  */
 function keyNeighbours(
   tasks: readonly RelatedTask[],
@@ -121,8 +127,8 @@ function keyNeighbours(
     return host === undefined;
   });
   const latest = new Map<string | undefined, RelatedTask>();
-  // A retried task regains its place, but starts after the one that is running.
-  // Its hosts stay next to it, because cancelling one with its descendants frees the key too.
+  // A retried task regains its place, but starts after the running task. The tasks in whose place that one runs
+  // stay next to it, because cancelling one of them with its descendants also frees the key.
   const holders = new Set(oldestFirst.filter(({ isRunning }) => isRunning));
   for (const holder of holders) holders.add(hostOf(holder) ?? holder);
   return postOrder([...holders, ...unhosted], guests).flatMap((task) => {
@@ -149,7 +155,7 @@ function sorted(tasks: RelatedTasks, constraints: readonly Constraint[]): string
   );
 }
 
-/** Depth first, without recursion: a chain can be longer than the call stack. */
+/** Depth-first traversal without recursion, because a chain can be deeper than the call stack. */
 function postOrder<T>(roots: readonly T[], predecessors: ReadonlyMap<T, readonly T[]>): T[] {
   const order: T[] = [];
   const seen = new Set<T>();
@@ -167,7 +173,10 @@ function postOrder<T>(roots: readonly T[], predecessors: ReadonlyMap<T, readonly
   return order;
 }
 
-/** A younger task has only reused the ID of a removed parent. */
+/**
+ * Returns the task's parent. A newer task with that ID is not the parent: it has reused the ID of a removed
+ * one.
+ */
 function parentOf(tasks: RelatedTasks, task: RelatedTask): RelatedTask | undefined {
   const parent = tasks.get(task.parent ?? "");
   return parent !== undefined && parent.sequence < task.sequence ? parent : undefined;

@@ -1,4 +1,5 @@
-// Reads the tasks that connect those of a bulk action: ancestors, dependents and the rest of an ordered key.
+// Reads the tasks that connect the selected tasks of a bulk action: ancestors, dependents and other tasks of an
+// ordered key.
 import { OnDependencyFailure, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { runPipeline } from "../pipeline.js";
 import { decodeRunState, definitionOf } from "../records/run-state.js";
@@ -13,14 +14,16 @@ const MAX_RELATIVES = 30_000;
 const MAX_READ_IDS = 200_000;
 
 export interface RelativesQuery {
-  /** Follows dependents and successors in an ordered key. Parents and adopters are always followed. */
+  /**
+   * Whether to follow dependents and successors in an ordered key. Parents and adopters are always followed.
+   */
   readonly followsWaiters: boolean;
   readonly followsChildren: boolean;
-  /** Which of these relatives the action selects too. */
+  /** Returns the relatives that the action also selects. */
   readonly select: (ids: readonly string[]) => Promise<ReadonlySet<string>>;
 }
 
-/** The unread part of a set of task IDs by score, or of a key in the index of backlog-index.lua. */
+/** The unread part of a sorted set of task IDs, or of one key's range in the index of backlog-index.lua. */
 type SetRead =
   | { readonly kind: "ids"; readonly key: string; readonly min: string }
   | { readonly kind: "key"; readonly prefix: string; readonly min: string; readonly max: string };
@@ -32,7 +35,7 @@ export class RelativesReader {
   readonly #tasks = new Map<string, RelatedTask>();
   readonly #awaited = new Set<string>();
   readonly #parents = new Set<string>();
-  /** By ordered key, the sequence above which its tasks are read. */
+  /** For each ordered key, the sequence above which its tasks have been read. */
   readonly #keysReadAbove = new Map<string, number>();
 
   constructor(parts: TaskSearchParts, isOrdered: (queue: string) => boolean) {
@@ -154,7 +157,7 @@ export class RelativesReader {
 
 const PLACE_LENGTH_BASE = 64;
 
-/** As `place_of` in backlog-index.lua. */
+/** Encodes a sequence so that it sorts lexicographically. Must match `place_of` in backlog-index.lua. */
 function placeOf(sequence: number): string {
   const digits = String(sequence);
   return String.fromCharCode(PLACE_LENGTH_BASE + digits.length) + digits;

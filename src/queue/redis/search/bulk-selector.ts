@@ -1,5 +1,5 @@
-// Selects the pages of a bulk action. Independent tasks come straight from a scan, newest first. A page
-// with related tasks starts a plan, which puts many pages in order.
+// Selects the pages of a bulk action. Independent tasks come directly from a scan, newest first. A page with
+// related tasks starts a plan, which orders the tasks of many pages.
 import { createHash, randomInt } from "node:crypto";
 import type { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { StateHead } from "../records/state-head.js";
@@ -11,7 +11,7 @@ import type { TaskFilter } from "./task-filter.js";
 import type { IdPage } from "./task-list.js";
 import type { TaskSearch, TaskSearchParts, Visitor } from "./task-search.js";
 
-/** A plan covers this many matching tasks, and scans this many to find them. */
+/** A plan covers at most `tasks` matching tasks, and scans at most `searched` tasks to find them. */
 export const PLAN_LIMITS = { tasks: 20_000, searched: 200_000 };
 const MAX_PLANS = 16;
 
@@ -24,7 +24,7 @@ export interface BulkQuery {
   readonly cursor: string;
   /** Log time. */
   readonly nowMs: number;
-  /** How long to scan for independent tasks. */
+  /** Time limit for the scan for independent tasks. */
   readonly waitLimitMs: number;
   readonly isOrdered: (queue: string) => boolean;
 }
@@ -52,7 +52,10 @@ export class BulkSelector {
     this.#search = search;
   }
 
-  /** The next page assumes that this one was applied. @throws InvalidCursor, RedisUnavailable */
+  /**
+   * Returns the next page, assuming that the previous one was applied.
+   * @throws InvalidCursor, RedisUnavailable
+   */
   async page(query: BulkQuery): Promise<IdPage> {
     const cursor = decodeBulkCursor(query.cursor, query.nowMs);
     const known = cursor.plan && this.#plans.get(planKey(query, cursor.plan.id));
@@ -67,7 +70,7 @@ export class BulkSelector {
     });
     const { startedAtMs } = cursor;
     const [newest] = found;
-    // A single task needs no order, and its relatives can be many.
+    // A single task needs no ordering, and it may have many relatives to read.
     const needsPlan = found.at(-1)?.mayWait === true && query.filter.ids?.length !== 1;
     if (newest === undefined || !needsPlan) {
       const nextCursor = rest && encodeBulkCursor({ range: rest, startedAtMs });
@@ -80,7 +83,7 @@ export class BulkSelector {
   async #plan(query: BulkQuery, cursor: BulkCursor): Promise<Plan> {
     const { action, withDescendants, isOrdered } = query;
     const relatives = new RelativesReader(this.#parts, isOrdered);
-    // Failed tasks have no index by key, so consecutive plans of a retry must start at the old end.
+    // Failed tasks have no index by key, so consecutive plans of a retry must start with the oldest tasks.
     const order = action === "retry" ? "oldest" : "newest";
     const limits = { order, waitLimitMs: Infinity, maxSearched: PLAN_LIMITS.searched } as const;
     let count = 0;
@@ -134,7 +137,10 @@ export class BulkSelector {
     return selected;
   }
 
-  /** Visits the selected tasks of the cursor's range. @returns the rest of the range, if any */
+  /**
+   * Visits the selected tasks in the cursor's range.
+   * @returns the rest of the range, if any
+   */
   async #scan(
     { filter }: BulkQuery,
     { range, startedAtMs }: BulkCursor,

@@ -7,7 +7,7 @@ export interface DeletePass {
   readonly skipped: number;
   /** Whether anything was deleted since the page with the first skip. */
   readonly mayHaveFreed: boolean;
-  /** The skips of the previous pass, or 0 in the first. */
+  /** The number of tasks skipped in the previous pass, or 0 in the first pass. */
   readonly skippedBefore: number;
 }
 
@@ -29,7 +29,10 @@ export function decodeDeletePass(text: string): DeletePass {
   };
 }
 
-/** Returns the client's next cursor, or "" at the end. Each further pass must skip fewer tasks, so it ends. */
+/**
+ * Returns the client's next cursor, or "" at the end. Each further pass must skip fewer tasks, which guarantees
+ * termination.
+ */
 export function nextDeleteCursor(
   pass: DeletePass,
   { selected, deleted, nextCursor }: DeletedPage,

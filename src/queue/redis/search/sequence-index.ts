@@ -2,7 +2,7 @@
 import type { Redis } from "ioredis";
 import { runPipeline } from "../pipeline.js";
 
-/** Each set is read for this many times its even share of the tasks, because the sets differ in size. */
+/** Each set is read for this multiple of an even share of the tasks, because the sets differ in size. */
 const SHARES = 4;
 
 export type Order = "newest" | "oldest";

@@ -14,7 +14,7 @@ export interface TaskFilter {
   readonly statuses?: readonly TaskStatus[] | undefined;
   readonly types?: readonly string[] | undefined;
   readonly queues?: readonly string[] | undefined;
-  /** Nodes of the running or last attempt. */
+  /** The workers of the running or last attempt. */
   readonly workerIds?: readonly string[] | undefined;
   readonly parent?: string | undefined;
   readonly concurrencyKey?: string | undefined;
@@ -29,7 +29,7 @@ export interface TaskFilter {
   readonly text?: string | undefined;
   /** Text in the name, message or code of the error or of its causes. */
   readonly error?: string | undefined;
-  /** The dead tasks of an error group, see `errorGroupOf`. */
+  /** Selects the dead tasks of an error group. See `errorGroupOf`. */
   readonly errorGroup?: string | undefined;
   readonly ids?: readonly string[] | undefined;
 }
@@ -98,7 +98,10 @@ export class TaskMatcher {
     return head.hasData ? "no" : "by-data";
   }
 
-  /** Whether separately stored data contains the text. @param bytes the task's stored state */
+  /**
+   * Whether separately stored data contains the text.
+   * @param bytes the task's stored state
+   */
   matchData(bytes: Buffer, data: string): boolean {
     const { definition } = new StateHead(bytes);
     const seen = seenDefinition({ ...definition, data }, this.#seals);
@@ -124,7 +127,7 @@ export class TaskMatcher {
     return (
       (uniqueKey === undefined || uniqueKey === definition.uniqueKey) &&
       (debounceKey === undefined || debounceKey === definition.debounce?.key) &&
-      // A debounced task also stands for the keys of the submissions that were merged into it.
+      // A debounced task also represents the keys of the submissions that were merged into it.
       (idempotencyKey === undefined ||
         idempotencyKey === definition.idempotencyKey ||
         definition.debounce !== undefined)

@@ -12,7 +12,7 @@ import { type TaskFilter, narrowsByMore } from "./task-filter.js";
 import { type SearchEnd, type TaskSearch, sourcesOf } from "./task-search.js";
 
 export const MAX_PAGE_TASKS = 1_000;
-/** Limit on the data and results in a page. A page always has room for one task. */
+/** Maximum size of the data and results in a page. A page may always hold one task, whatever its size. */
 const MAX_PAGE_TEXT = 8 * 1024 * 1024;
 /** Tasks whose data is read in one step. */
 const READ_STEP = 50;
@@ -58,7 +58,10 @@ export async function listTasks(
   return readPage(store, states, end);
 }
 
-/** Returns only the IDs. @throws InvalidCursor, RedisUnavailable */
+/**
+ * Returns one page of task IDs.
+ * @throws InvalidCursor, RedisUnavailable
+ */
 export async function listIds(search: TaskSearch, query: ListQuery): Promise<IdPage> {
   const ids: string[] = [];
   const { next } = await page(search, query, (id) => ids.push(id));
@@ -128,7 +131,7 @@ export function decodeCursor(cursor: string): number {
 
 export interface CountQuery extends TaskFilter {
   readonly statuses: readonly TaskStatus[];
-  /** `nextCursor` of the previous count for the same query. The counts add up. */
+  /** `nextCursor` of the previous count for the same query. The caller sums the partial counts. */
   readonly cursor?: string | undefined;
   /** Time limit for the scan. */
   readonly waitLimitMs: number;
@@ -184,7 +187,7 @@ async function sizeOf(
 
 /** Whether every task in the sets of a status matches the rest of the filter. */
 function isWholeSet(status: TaskStatus, filter: TaskFilter): boolean {
-  // Pending tasks have sets for each queue, others do not.
+  // Only pending tasks have separate sets for each queue.
   const sets = status === TaskStatus.PENDING ? BY_QUEUE : BY_STATUS;
   return !narrowsByMore(filter, sets);
 }

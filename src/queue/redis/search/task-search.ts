@@ -22,7 +22,10 @@ import {
 } from "./sequence-index.js";
 import { type TaskFilter, TaskMatcher } from "./task-filter.js";
 
-/** Tasks in the first step, and at most in any step. The node and Redis serve other requests between steps. */
+/**
+ * The number of tasks in the first step, and the maximum in any step. The node and Redis serve other requests
+ * between steps.
+ */
 const FIRST_STEP = 64;
 const MAX_STEP = 1_000;
 
@@ -207,7 +210,7 @@ export class TaskSearch {
     return [holder, ...(await callRedis(() => redis.zrange(index, -MAX_STEP, "-1")))];
   }
 
-  /** The tasks that have the text as their id or as a key. */
+  /** The tasks that have the text as their ID or as a key. */
   async #named(text: string): Promise<readonly string[]> {
     const names = [this.#keys.idempotent(text), this.#keys.unique(text)];
     const [byKey, byUnique] = await callRedis(() => this.#redis.mgetBuffer(names));
@@ -226,7 +229,10 @@ function isNamed(id: string, state: Buffer | undefined, text: string): boolean {
   return [id, idempotencyKey, uniqueKey].includes(text);
 }
 
-/** @returns how many tasks were visited or skipped, and whether the visitor wants no more */
+/**
+ * Passes the matching tasks to the visitor.
+ * @returns how many tasks were visited or skipped, and whether the visitor stopped the scan
+ */
 function show(tasks: readonly FoundTask[], visit: Visitor): { seen: number; isFull: boolean } {
   const last = tasks.findIndex(({ id, state }) => state !== undefined && !visit(id, state));
   return { seen: last < 0 ? tasks.length : last + 1, isFull: last >= 0 };
@@ -340,8 +346,8 @@ async function sequencesOf(
 }
 
 /**
- * Two sequences that bracket a submission time. Ranks shift as tasks come and go, but a task's sequence and
- * time stay valid once read.
+ * Two sequences that bracket a submission time. Ranks shift as tasks are added and removed, but a task's
+ * sequence and time stay valid once read.
  */
 async function placeOf(reading: Reading, atMs: number, count: number): Promise<SequenceRange> {
   let { above, below } = EVERY_SEQUENCE;
